@@ -36,6 +36,8 @@ pub use revise::{Membership, Revision, may_revise, revise};
 pub use survival::{Loss, LossKind};
 pub use template::TEMPLATES;
 pub use timing::Timing;
+#[doc(hidden)]
+pub use validate::MAX_GROUPS;
 
 use crate::v1;
 

@@ -124,6 +124,15 @@ mutants! {
     FeeMakesPayer "fee-makes-payer": "a payee that pays the fee counts as a payer",
     PayerGuessed "payer-guessed": "any payer of an entry may get the return of any of its payees",
     EarlierHoldsMissed "earlier-holds-missed": "a search follows only the holds of its own dates",
+    EndsIgnored "ends-ignored": "a copy of a fenced directory counts as whole, wherever it ends",
+    SurvivorBelieved "survivor-believed": "salvage believes a survivor that may have taken over from an older copy",
+    SnapshotsBelieved "snapshots-believed": "salvage believes recorded ends that the logs contradict",
+    ForkDismissed "fork-dismissed": "what a resumed snapshot has acknowledged counts as written by a replaced leader",
+    ClosedForGood "closed-for-good": "a closed history ignores later evidence",
+    SentOutPassedOver "sent-out-passed-over": "salvage passes over a payment without a receipt that a settlement has instructed",
+    ChangesForgotten "changes-forgotten": "salvage ignores lost changes to the cluster",
+    OnlyNewestHistory "only-newest-history": "a recovery counts as over when its newest history is closed",
+    FormerDirectoryCounts "former-directory-counts": "a directory that its node did not use last counts as that voter's",
 }
 
 #[cfg(feature = "mutants")]

@@ -27,9 +27,10 @@ PRINTED_BY = {
     "node/cli/src/storage/lineage.rs": ["restore plan"],
     "node/cli/src/storage/replay.rs": ["backup verify", "restore plan"],
     "node/iso20022/src/table": ["import", "reconcile"],
+    "node/recovery": ["salvage"],
     "node/replica/src/succession": ["takeover"],
     "node/server/src/controller/policy.rs": ["policy set"],
-    "node/server/src/controller/recovery.rs": ["recovery write-off"],
+    "node/replica/src/requests/abandoned.rs": ["recovery write-off"],
     "node/server/src/rpc/approve": ["takeover"],
     "node/server/src/safety.rs": ["member remove"],
     "node/src/ctl/contexts.rs": ["status"],
@@ -43,7 +44,7 @@ PRINTED_BY = {
 ASSEMBLES = {
     "node/clearing/src/import/init.rs": ["journal create"],
     "node/cli/src/recovery/failback.rs": ["member promote"],
-    "node/cli/src/recovery/guide": ["recovery", "takeover", "rejoin", "salvage", "restore", "serve"],
+    "node/cli/src/recovery/guide": ["recovery", "takeover", "rejoin", "salvage", "restore", "serve", "deliver", "settle"],
     "node/recovery/src/salvage/repeat.rs": ["settle"],
 }
 # Style sheets, and code that reads the command line.

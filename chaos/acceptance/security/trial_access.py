@@ -37,7 +37,7 @@ ALLOWED = {
     "SetAccess": {"human/security"},
     "UseApproval": ALL_BUT_CLIENTS,
 }
-OPERATES = "TransferLeader SetOperation ChangeMember ApplyTopology RaiseLevel SetPolicy Takeover AbortTakeover InjectFault HealFaults RecordDrill ReloadCertificates CutArchive WriteOffHistory"
+OPERATES = "TransferLeader SetOperation ChangeMember ApplyTopology RaiseLevel SetPolicy Takeover AbortTakeover InjectFault HealFaults RecordDrill ReloadCertificates CutArchive WriteOffHistory RecordEnd"
 ALLOWED |= dict.fromkeys(OPERATES.split(), {"human/operator"})
 
 

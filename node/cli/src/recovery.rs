@@ -3,6 +3,7 @@
 mod abandoned;
 pub(crate) mod certificate;
 pub(crate) mod drill;
+mod ends;
 pub(crate) mod epoch;
 pub(crate) mod failback;
 pub(crate) mod guide;

@@ -222,6 +222,17 @@ impl Table {
         toml::from_str(toml).map_err(|error| error.to_string())
     }
 
+    /// The certificates that this table denies, and that `other` does not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn denied_beyond(&self, other: &Self) -> Vec<&str> {
+        self.denied
+            .iter()
+            .filter(|denied| !other.denied.contains(denied))
+            .map(|denied| denied.who.as_str())
+            .collect()
+    }
+
     /// Reads a table that is to be applied, and checks its rules.
     ///
     /// # Errors

@@ -44,3 +44,7 @@ pub const HOLD_DETAILS: u16 = 4;
 /// The level from which unique references and deliveries follow the [model of a payment](crate::payment).
 #[doc(hidden)]
 pub const PAYMENT_RULES: u16 = 5;
+
+/// The level from which the cluster records where the logs of an abandoned history end, and new evidence opens a closed history again.
+#[doc(hidden)]
+pub const RECORDED_ENDS: u16 = 5;

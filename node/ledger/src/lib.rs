@@ -16,6 +16,8 @@ pub mod epoch;
 pub mod ledger;
 pub mod level;
 #[doc(hidden)]
+pub mod old_ends;
+#[doc(hidden)]
 pub mod payment;
 pub mod placement;
 #[doc(hidden)]

@@ -8,14 +8,18 @@
 use std::sync::LazyLock;
 
 use tercet_base::hex::encode as hex;
-use tercet_ledger::epoch::{Contact, Epoch, Record, Start, Survivor};
+use tercet_ledger::epoch::{Contact, Epoch, Record, Start};
 use tercet_ledger::ledger::{describe_history, history_id};
 use tercet_ledger::level;
+use tercet_ledger::old_ends::{self, End as _};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
+use tercet_proto::v1::old_end::Basis;
+use tercet_proto::v1::salvage_report::Statement;
 use tercet_storage::LogPoint;
+use tercet_storage::mutants::Mutant;
 
 use crate::control::Control;
 use crate::error::Error;
@@ -26,9 +30,17 @@ pub const BACKUP: &str = "the backup";
 /// Follows the name of a source whose log could not be read.
 pub const UNREADABLE: &str = " (unreadable)";
 
-/// The name of a data directory among the sources of a salvage.
-pub fn source_name(node: &str, epoch: Epoch) -> String {
-    format!("{node}.epoch-{}", epoch.number)
+/// The name of a directory or a backup among the sources of a salvage.
+pub fn source_name(end: &v1::OldEnd) -> String {
+    if end.node_id == 0 { BACKUP.to_owned() } else { old_ends::source_name(&end.node, end.epoch) }
+}
+
+/// An old directory that the operator has, or one epoch of the backup.
+pub struct AtHand {
+    /// Its history, as a position among all.
+    pub owner: usize,
+    /// It has no records if the log cannot be read.
+    pub end: v1::OldEnd,
 }
 
 /// One abandoned history.
@@ -37,6 +49,8 @@ pub struct Abandoned {
     pub stored: v1::AbandonedHistory,
     /// False for a takeover below level 4, of which the cluster only has the certificate.
     pub is_tracked: bool,
+    /// Whether the cluster records its ends, and can open it again after a salvage has closed it.
+    pub records_ends: bool,
     /// The takeover. A restore is described like one without survivors.
     pub record: Record,
     /// The epoch whose log was carried on.
@@ -44,7 +58,7 @@ pub struct Abandoned {
 }
 
 impl Abandoned {
-    fn tracked(stored: v1::AbandonedHistory) -> Option<Self> {
+    fn tracked(stored: v1::AbandonedHistory, records_ends: bool) -> Option<Self> {
         let base = Epoch { number: stored.epoch, id: stored.epoch_id.as_ref().try_into().ok()? };
         let start = |end: &v1::abandoned_history::restore::LogEnd| Start {
             last: LogPoint { term: end.term, index: end.index },
@@ -67,14 +81,22 @@ impl Abandoned {
                 confirmed_by: Vec::new(),
             },
         };
-        Some(Self { stored, is_tracked: true, record, base })
+        Some(Self { stored, is_tracked: true, records_ends, record, base })
     }
 
     pub fn untracked(record: Record, base: Epoch) -> Self {
         let (id, takeover) = (history_id(&record.cluster_id, &record.epoch().id), record.encode().into());
         Self {
-            stored: v1::AbandonedHistory { id, takeover, ..Default::default() },
+            stored: v1::AbandonedHistory {
+                id,
+                takeover,
+                cluster_id: record.cluster_id.to_vec().into(),
+                epoch: base.number,
+                epoch_id: base.id.to_vec().into(),
+                ..Default::default()
+            },
             is_tracked: false,
+            records_ends: false,
             record,
             base,
         }
@@ -143,43 +165,97 @@ impl Abandoned {
         seen
     }
 
-    /// The nodes whose logs of `epoch` a takeover has carried on.
-    pub fn carried_on(&self, epoch: Epoch, known: &[Record]) -> Vec<Survivor> {
+    /// The takeovers that have carried logs of `epoch` on.
+    pub(crate) fn carried_on<'r>(
+        &'r self,
+        epoch: Epoch,
+        known: &'r [Record],
+    ) -> impl Iterator<Item = &'r Record> {
         let others = known
             .iter()
-            .filter(|other| other.follows == epoch && **other != self.record && other.losses.is_empty());
-        let takeovers = others.chain(Some(&self.record).filter(|_| epoch == self.base));
-        takeovers.flat_map(|record| record.survivors.iter().copied()).collect()
+            .filter(move |other| other.follows == epoch && **other != self.record && other.losses.is_empty());
+        others.chain(Some(&self.record).filter(|_| epoch == self.base))
+    }
+
+    /// Whether the last salvage has read a source of this name, or has tried to.
+    pub fn has_read_by_name(&self, name: &str) -> bool {
+        self.report().sources.iter().any(|read| read.trim_end_matches(UNREADABLE) == name)
+    }
+
+    /// Whether a source may hold something that no salvage has seen. Only its name can tell if the report has no ends.
+    pub fn has_not_seen(&self, end: &v1::OldEnd) -> bool {
+        if Mutant::ClosedForGood.is_planted() && !self.is_open() {
+            return false;
+        }
+        let Some(evidence) = self.report().evidence.as_ref().filter(|_| !end.groups.is_empty()) else {
+            let is_needless = end.node_id == 0 && self.stored.state() == State::Salvaged;
+            return !is_needless && !self.has_read_by_name(&source_name(end));
+        };
+        if end.node_id == 0 {
+            // A backup is costly to read, and lags behind the disks. So only one that reaches further counts.
+            let read = || evidence.read.iter().filter(|read| read.in_epoch() == end.in_epoch());
+            let is_kept =
+                |group, start: &Start| end.in_epoch() == self.base && end.point(group) <= start.last;
+            let mut groups = (0..).zip(&self.record.groups);
+            return groups.any(|(group, start)| {
+                !is_kept(group, start) && read().all(|read| end.point(group) > read.point(group))
+            });
+        }
+        // An open history may need a further directory for its majority.
+        let is_needless = !self.is_open() && old_ends::is_salvaged(&self.stored, end);
+        !is_needless && !evidence.read.iter().any(|read| read.is_same(end))
+    }
+
+    /// What its verdict rests on without a proof. Empty: it is open, or proven.
+    pub fn statements(&self) -> Vec<Statement> {
+        let by_closer = |what: &str| vec![Statement { what: what.to_owned(), by: self.stored.by.clone() }];
+        match (self.stored.state(), &self.report().evidence) {
+            (State::Open, _) => Vec::new(),
+            (State::WrittenOff, _) => by_closer("the rest cannot be salvaged"),
+            (State::Salvaged, Some(evidence)) => evidence.statements.clone(),
+            (State::Salvaged, None) => {
+                by_closer("the sources were complete and final; no recorded end was compared with them")
+            }
+        }
+    }
+
+    /// Whether recorded ends prove that each of its acknowledged entries is booked, or was left out by a decision.
+    pub fn is_proven(&self) -> bool {
+        self.stored.state() == State::Salvaged && self.statements().is_empty()
     }
 }
 
 /// The history that the logs of an epoch belong to, as its position in `all`. `cluster` is hexadecimal.
 pub fn owner_of(all: &[Abandoned], cluster: &str, epoch: Epoch) -> Option<usize> {
-    let find = |matches: &dyn Fn(&Abandoned) -> bool| {
-        all.iter().position(|one| hex(&one.record.cluster_id) == cluster && matches(one))
-    };
-    let missed = |one: &Abandoned| {
-        epoch.number > one.base.number
-            && one.takeover().is_none_or(|record| epoch.number <= record.number() && epoch != record.epoch())
-    };
-    find(&|one| one.base == epoch)
-        .or_else(|| find(&|one| one.record.follows == epoch))
-        .or_else(|| find(&missed))
+    let cluster_id = all.iter().map(|one| one.record.cluster_id).find(|id| hex(id) == cluster)?;
+    old_ends::owner_of(all.iter().map(|one| &one.stored), &cluster_id, epoch)
 }
 
-/// Asks the cluster for its abandoned histories, the oldest first.
-pub async fn all(client: &dyn Control) -> Result<Vec<Abandoned>, Error> {
+/// What the leader has recorded. It is empty below level 4.
+pub(crate) async fn recovery(client: &dyn Control) -> Result<v1::Recovery, Error> {
     let speaks = |node: &v1::NodeInfo| node.speaks >= level::RECOVERY.into();
     let topology = client.topology().await?;
     // A node that has just joined may not know the level yet, so the leader is asked unless old nodes may answer.
     let may_track = topology.level >= level::RECOVERY.into()
         || topology.nodes.iter().all(|node| node.speaks == 0 || speaks(node));
-    let stored = match if may_track { client.recovery().await } else { Ok(v1::Recovery::default()) } {
-        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::LevelRefused => Vec::new(),
-        answer => answer?.histories,
-    };
-    let tracked: Vec<_> =
-        stored.into_iter().map(Abandoned::tracked).collect::<Option<_>>().ok_or(Error::UnreadableRecord)?;
+    match if may_track { client.recovery().await } else { Ok(v1::Recovery::default()) } {
+        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::LevelRefused => {
+            Ok(v1::Recovery::default())
+        }
+        answer => Ok(answer?),
+    }
+}
+
+/// Asks the cluster for its abandoned histories, the oldest first.
+pub async fn all(client: &dyn Control) -> Result<Vec<Abandoned>, Error> {
+    let recovery = recovery(client).await?;
+    let records_ends = recovery.level >= level::RECORDED_ENDS.into();
+    let tracked: Vec<_> = recovery
+        .histories
+        .into_iter()
+        .map(|stored| Abandoned::tracked(stored, records_ends))
+        .collect::<Option<_>>()
+        .ok_or(Error::UnreadableRecord)?;
     let newest = certified(client, 0).await?.map_or(0, |record| record.number());
     let (mut all, mut base) = (Vec::new(), Epoch::FIRST);
     for number in 2..=newest {
@@ -199,4 +275,22 @@ async fn certified(client: &dyn Control, epoch: u64) -> Result<Option<Record>, E
         Err(ClientError::Refused(refusal)) if refusal.reason == Reason::TakeoverRefused => Ok(None),
         answer => Record::decode(&answer?.record).map(Some).map_err(|_| Error::UnreadableRecord),
     }
+}
+
+/// Tells the cluster where a directory ends that is about to be set aside. `is_final`: it is fenced and whole. Nothing is recorded below
+/// level 5.
+pub async fn record_end(
+    client: &dyn Control,
+    history: &Abandoned,
+    mut end: v1::OldEnd,
+    is_final: bool,
+) -> Result<(), Error> {
+    end.set_basis(if is_final { Basis::Fenced } else { Basis::Seen });
+    if history.records_ends
+        && end.groups.iter().any(|last| last.index > 0)
+        && !old_ends::is_recorded(&history.stored, &end)
+    {
+        client.record_end(end).await?;
+    }
+    Ok(())
 }

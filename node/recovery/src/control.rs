@@ -26,6 +26,8 @@ pub trait Control: Journals {
     fn certificate(&self, epoch: u64) -> Reply<'_, v1::PositionCertificate>;
     fn recovery(&self) -> Reply<'_, v1::Recovery>;
     fn record_salvage(&self, request: v1::RecordSalvageRequest) -> Reply<'_, v1::AbandonedHistory>;
+    fn record_end(&self, end: v1::OldEnd) -> Reply<'_, v1::AbandonedHistory>;
+    fn policy(&self, group: u32) -> Reply<'_, v1::GroupPolicy>;
     /// All journals that the caller may read.
     fn journals(&self) -> Reply<'_, Vec<v1::Journal>>;
     /// All open holds of a journal, or of one of its accounts.
@@ -57,6 +59,14 @@ impl Control for Client {
 
     fn record_salvage(&self, request: v1::RecordSalvageRequest) -> Reply<'_, v1::AbandonedHistory> {
         self.record_salvage(request).boxed()
+    }
+
+    fn record_end(&self, end: v1::OldEnd) -> Reply<'_, v1::AbandonedHistory> {
+        self.record_end(end).boxed()
+    }
+
+    fn policy(&self, group: u32) -> Reply<'_, v1::GroupPolicy> {
+        self.policy(group).boxed()
     }
 
     fn journals(&self) -> Reply<'_, Vec<v1::Journal>> {

@@ -3,7 +3,9 @@
 //! | file | purpose |
 //! |---|---|
 //! | `order`, `output` | what a salvage is told, and what it tells |
-//! | `sources` | replays the logs of each epoch, and says whether they can lack entries |
+//! | `sources`, `forks`, `parting` | sort the logs by epoch and branch, replay them, and find where the cluster parts from them |
+//! | `coverage` | says whether the logs can lack entries, and what that verdict rests on |
+//! | `changes` | compares lost changes of settings with the cluster |
 //! | `present` | looks the lost entries up in the cluster |
 //! | `outcome` | compares what the two histories have made of an entry (pure) |
 //! | `sent` | finds what was settled, sealed or delivered without a receipt (pure) |
@@ -17,13 +19,17 @@
 //! Invariants: no source is changed; a list appends nothing; an entry that was recorded as refused is listed only if it is booked now.
 
 mod book;
+mod changes;
 mod close;
+mod coverage;
 mod decide;
 mod forecast;
+mod forks;
 mod list;
 mod order;
 mod outcome;
 mod output;
+mod parting;
 mod present;
 mod repeat;
 mod sent;
@@ -33,16 +39,22 @@ mod survey;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use tercet_ledger::old_ends::is_salvaged;
 use tercet_ledger::placement::Voter;
+use tercet_storage::LogPoint;
+use tercet_storage::mutants::Mutant;
 
 pub use self::book::Tally;
+pub use self::changes::{Change, access_file};
+use self::coverage::Coverage;
 pub use self::order::{Order, Scope};
 pub use self::output::{Event, Output};
 pub use self::present::ensure_shown;
+use self::present::{Listed, Present};
 pub use self::repeat::Repeat;
+use self::sources::{Branch, by_branch, left_out, takeovers};
 pub use self::sources::{Directory, Gap, Origin, Replayed, Resumed, Source, Sources};
-use self::sources::{EpochLogs, by_epoch, left_out, takeovers};
-use crate::abandoned::Abandoned;
+use crate::abandoned::{Abandoned, AtHand};
 use crate::control::Control;
 use crate::error::Error;
 
@@ -53,12 +65,28 @@ pub struct Salvage<'a> {
     all: &'a [Abandoned],
     /// The positions of the histories that are salvaged.
     chosen: BTreeSet<usize>,
-    epochs: Vec<EpochLogs>,
+    branches: Vec<Branch>,
 }
 
 impl<'a> Salvage<'a> {
     pub fn new(client: &'a dyn Control, order: &'a Order, all: &'a [Abandoned]) -> Result<Self, Error> {
-        Ok(Self { client, order, all, chosen: choose(order, all)?, epochs: Vec::new() })
+        Ok(Self { client, order, all, chosen: choose(order, all)?, branches: Vec::new() })
+    }
+
+    /// Chooses a closed history, too, if this source may hold something that is not salvaged.
+    pub fn consider(&mut self, AtHand { owner, end }: &AtHand) {
+        let history = &self.all[*owner];
+        let is_in_scope = match self.order.scope {
+            Scope::All => history.is_tracked && !Mutant::ClosedForGood.is_planted(),
+            Scope::Only(_) => false,
+            Scope::Through(newest) => history.is_tracked && *owner <= newest,
+        };
+        // A directory under a known name may be a better copy.
+        let is_unchecked =
+            self.order.book && end.node_id != 0 && history.was_booked() && !is_salvaged(&history.stored, end);
+        if is_in_scope && (is_unchecked || history.has_not_seen(end)) {
+            self.chosen.insert(*owner);
+        }
     }
 
     pub const fn chosen(&self) -> &BTreeSet<usize> {
@@ -78,66 +106,112 @@ impl<'a> Salvage<'a> {
     }
 
     pub fn has_sources_of(&self, owner: usize) -> bool {
-        self.epochs.iter().any(|logs| logs.owner == owner)
+        self.branches.iter().any(|branch| branch.owner == owner)
     }
 
     pub fn load(&mut self, sources: Vec<Source>) {
         let Self { order, all, .. } = *self;
-        let mut epochs = by_epoch(all, sources);
+        let mut branches = by_branch(all, sources);
         let takes_any =
             |owner: usize| !(matches!(order.scope, Scope::Only(_)) || order.book && all[owner].is_tracked);
-        epochs.retain(|logs| self.wants(logs.owner) || takes_any(logs.owner));
-        self.chosen.extend(epochs.iter().map(|logs| logs.owner).filter(|owner| !all[*owner].is_tracked));
-        epochs.sort_by_key(|logs| Reverse((logs.owner, logs.epoch.number)));
-        for at in 0..epochs.len() {
-            let EpochLogs { owner, epoch, .. } = epochs[at];
-            let known = takeovers(all, owner, epochs.iter());
-            epochs[at].seen = all[owner].seen_from(epoch, &known, &all[owner + 1..]);
-            if order.book && !order.is_final {
-                epochs[at].distrust_early_copies(&known);
-            }
+        branches.retain(|branch| self.wants(branch.owner) || takes_any(branch.owner));
+        self.chosen
+            .extend(branches.iter().map(|branch| branch.owner).filter(|owner| !all[*owner].is_tracked));
+        branches.sort_by_key(|branch| Reverse((branch.owner, branch.epoch.number)));
+        for at in 0..branches.len() {
+            let Branch { owner, epoch, .. } = branches[at];
+            let known = takeovers(all, owner, branches.iter());
+            branches[at].seen = all[owner].seen_from(epoch, &known, &all[owner + 1..]);
         }
-        self.epochs = epochs;
+        self.branches = branches;
     }
 
-    async fn replay(
-        &self,
+    /// Replays and judges all logs, and hands them to `work`.
+    async fn with_replayed<T>(
+        &mut self,
         sources: &dyn Sources,
-        output: &mut dyn Output,
-    ) -> Result<Vec<Replayed<'_>>, Error> {
+        work: impl AsyncFnOnce(&[Replayed<'_>], &[Coverage]) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let topology = self.client.topology().await?;
         let nodes = topology.nodes.into_iter().chain(topology.retired_nodes);
         let places: Vec<Voter> = nodes.map(|node| Voter::new(node.id, node.zone, node.site)).collect();
-        let replayed =
-            self.epochs.iter().map(|logs| logs.replay(&places, sources)).collect::<Result<Vec<_>, _>>()?;
-        replayed.iter().try_for_each(|epoch| output.tell(Event::Replayed(epoch)))?;
-        Ok(replayed)
+        let listed = Listed::new();
+        let present = Present::read(self.client, &listed).await?;
+        loop {
+            let mut replayed = self
+                .branches
+                .iter()
+                .map(|branch| branch.replay(&places, sources))
+                .collect::<Result<Vec<_>, _>>()?;
+            let mut partings = Vec::new();
+            for (at, branch) in replayed.iter().enumerate().filter(|_| !Mutant::ForkDismissed.is_planted()) {
+                for group in &branch.groups {
+                    partings.extend(
+                        parting::early_parting(&present, group)
+                            .await?
+                            .map(|index| (at, group.group(), index)),
+                    );
+                }
+            }
+            if partings.is_empty() {
+                let coverages: Vec<Coverage> = (0..self.all.len())
+                    .map(|owner| coverage::judge(self.all, owner, self.order, &mut replayed))
+                    .collect();
+                return work(&replayed, &coverages).await;
+            }
+            drop(replayed);
+            for (at, group, index) in partings {
+                let branch = &mut self.branches[at];
+                let start = &mut branch.seen.groups[group as usize];
+                start.last = LogPoint { term: 0, index };
+                start.committed = index;
+                branch.parts_early = true;
+            }
+        }
     }
 
     /// Books what needs no decision, and returns the number of histories that are not finished. `unreadable` names the directories whose
     /// logs could not be read, each with its history.
     pub async fn book(
-        &self,
+        &mut self,
         sources: &dyn Sources,
         unreadable: &[(usize, String)],
         output: &mut dyn Output,
     ) -> Result<u64, Error> {
         let Self { client, order, all, .. } = *self;
         assert!(order.book, "the sources were chosen for a list");
-        let epochs = &self.replay(sources, output).await?;
-        let chosen: Vec<usize> = self.chosen.iter().copied().collect();
-        close::Run { client, order, all, epochs, unreadable }.book_all(&chosen, output).await
+        let chosen = self.chosen.clone();
+        self.with_replayed(sources, async |branches, coverages| {
+            branches.iter().try_for_each(|branch| output.tell(Event::Replayed(branch)))?;
+            close::Run { client, order, all, branches, coverages, unreadable }.book_all(&chosen, output).await
+        })
+        .await
     }
 
     /// Lists the lost entries, and returns the commands that repeat lost settlements and seals.
-    pub async fn list(&self, sources: &dyn Sources, output: &mut dyn Output) -> Result<Vec<Repeat>, Error> {
-        let replayed = self.replay(sources, output).await?;
-        let decided = |owner: usize| decide::Decisions {
-            leave: left_out(self.all, owner, &replayed).into_iter().flat_map(|left| left.entries).collect(),
-            is_dropped: self.all[owner].has_target() && !self.order.after_target,
-            ..Default::default()
-        };
-        list::list(self.client, &replayed, &decided, output).await
+    pub async fn list(
+        &mut self,
+        sources: &dyn Sources,
+        output: &mut dyn Output,
+    ) -> Result<Vec<Repeat>, Error> {
+        let Self { client, order, all, .. } = *self;
+        self.with_replayed(sources, async |branches, coverages| {
+            branches.iter().try_for_each(|branch| output.tell(Event::Replayed(branch)))?;
+            for evidence in coverages
+                .iter()
+                .flat_map(|coverage| &coverage.report.evidence)
+                .filter(|evidence| !evidence.incomplete.is_empty())
+            {
+                output.tell(Event::Incomplete(&evidence.incomplete))?;
+            }
+            let decided = |owner: usize| decide::Decisions {
+                leave: left_out(&all[owner], branches).into_iter().flat_map(|left| left.entries).collect(),
+                is_dropped: all[owner].has_target() && !order.after_target,
+                ..Default::default()
+            };
+            list::list(client, branches, &decided, output).await
+        })
+        .await
     }
 }
 

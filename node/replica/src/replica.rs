@@ -158,6 +158,8 @@ pub struct Replica {
     damaged: crate::raft::runtime::watch::Sender<u64>,
     pub(crate) days: Arc<Days>,
     pub(crate) search: search::Indexes,
+    /// By node: where the logs of fenced nodes end, as each has said last. This node is among them if it is fenced.
+    pub(crate) fenced_ends: parking_lot::Mutex<BTreeMap<u64, tercet_proto::v1::OldEnd>>,
     copies: copy::Copies,
     probes: probes::Probes,
     timeout_burst: parking_lot::Mutex<burst::Burst>,
@@ -236,6 +238,7 @@ impl Replica {
             damaged: crate::raft::runtime::watch::Sender::new(0),
             days: Arc::default(),
             search: search::Indexes::default(),
+            fenced_ends: parking_lot::Mutex::default(),
             copies: copy::Copies::default(),
             probes: probes::Probes::default(),
             timeout_burst: parking_lot::Mutex::default(),

@@ -8,12 +8,15 @@
 //! | `contact` | what the survivors can prove of the time after their last contact |
 //! | `fence` | fences the nodes that were left out, and opens the new epoch in the groups |
 //! | `unfenced` | takes the record to the nodes that were left out, until all are fenced |
+//! | `ends` | brings the ends of fenced nodes' logs into group 0 |
 //! | `logs` | reads a node's logs for a takeover, and writes vote and membership to their end |
 //! | `salvage` | finds the entries that only the lost city's disks hold |
 //!
 //! Invariant: everything here works on a replica and its injected dependencies, so a simulation runs the same code.
 
 mod contact;
+#[doc(hidden)]
+pub mod ends;
 pub mod fence;
 pub mod logs;
 mod plan;
@@ -55,6 +58,7 @@ fn greeting(node: &Replica, to: u64) -> v1::HelloRequest {
         header: Some(node.params.peers.header(to, 0)),
         takeover: fence::record_of(node),
         fenced: node.epochs.state().standing == Standing::Fenced,
+        end: ends::own(node),
         ..Default::default()
     }
 }
@@ -92,6 +96,7 @@ pub fn complete_answer(
         fenced_by: state.fenced_by().map(|record| record.encode().into()).unwrap_or_default(),
         unfenced: unfenced::to_wire(node),
         copy: request.describe_copy.then(|| plan::describe_copy(node)),
+        end: ends::own(node),
         ..answer
     }
 }

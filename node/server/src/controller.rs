@@ -18,7 +18,6 @@ mod encrypted;
 pub mod level;
 pub mod operation;
 pub mod policy;
-pub(crate) mod recovery;
 mod restored;
 pub mod topology;
 

@@ -171,7 +171,7 @@ impl Node {
             fault: fault.unwrap_or_default(),
             certificate,
             unfenced,
-            unsalvaged: crate::controller::recovery::unsalvaged(self),
+            unsalvaged: crate::requests::abandoned::unsalvaged(self),
             backup,
             now_us: (self.params.clock)(),
             node: self.name.clone(),

@@ -75,6 +75,7 @@ const LAYERS: &[&str] = &[
     "descriptors",
     "data_dir",
     "epoch",
+    "old_ends",
     "loopback",
     "metrics",
     "admission",

@@ -150,6 +150,15 @@ impl Client {
         .await
     }
 
+    /// Records where the logs of an old data directory end.
+    #[doc(hidden)]
+    pub async fn record_end(&self, end: v1::OldEnd) -> Result<v1::AbandonedHistory, ClientError> {
+        self.run(Call::write(None), v1::RecordEndRequest { end: Some(end) }, |channel, request| async move {
+            admin(channel).record_end(request).await
+        })
+        .await
+    }
+
     /// Closes an abandoned history although entries may be missing.
     #[doc(hidden)]
     pub async fn write_off_history(

@@ -1073,6 +1073,131 @@ pub struct StatementLine {
     #[prost(bool, tag = "17")]
     pub hold_unread: bool,
 }
+/// How far the logs of one data directory, or of a backup, are known to reach in an epoch that was abandoned. Level 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OldEnd {
+    /// Both ids have 16 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub epoch_id: ::prost::bytes::Bytes,
+    /// 0: a backup.
+    #[prost(uint64, tag = "4")]
+    pub node_id: u64,
+    #[prost(string, tag = "5")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub incarnation: u64,
+    /// By group, the last record. Further groups have empty logs.
+    #[prost(message, repeated, tag = "7")]
+    pub groups: ::prost::alloc::vec::Vec<old_end::Record>,
+    #[prost(enumeration = "old_end::Basis", tag = "8")]
+    pub basis: i32,
+    /// With STATED: who has said so.
+    #[prost(string, tag = "9")]
+    pub stated_by: ::prost::alloc::string::String,
+    #[prost(enumeration = "old_end::State", tag = "10")]
+    pub state: i32,
+}
+/// Nested message and enum types in `OldEnd`.
+pub mod old_end {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Record {
+        /// Both are 0 for an empty log.
+        #[prost(uint64, tag = "1")]
+        pub term: u64,
+        #[prost(uint64, tag = "2")]
+        pub index: u64,
+        /// The first 8 bytes of the SHA-256 of its payload. Empty: it could not be read.
+        #[prost(bytes = "bytes", tag = "3")]
+        pub digest: ::prost::bytes::Bytes,
+    }
+    /// What shows that the node has written nothing after this end.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Basis {
+        /// Nothing: a copy reaches this far.
+        Seen = 0,
+        /// A person has said so.
+        Stated = 1,
+        /// The node or `tercet rejoin` has read the end from the fenced, intact directory itself.
+        Fenced = 2,
+    }
+    impl Basis {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Seen => "SEEN",
+                Self::Stated => "STATED",
+                Self::Fenced => "FENCED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SEEN" => Some(Self::Seen),
+                "STATED" => Some(Self::Stated),
+                "FENCED" => Some(Self::Fenced),
+                _ => None,
+            }
+        }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        Open = 0,
+        /// Everything up to this end is booked, or was left out by a decision.
+        Salvaged = 1,
+        WrittenOff = 2,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Open => "OPEN",
+                Self::Salvaged => "SALVAGED",
+                Self::WrittenOff => "WRITTEN_OFF",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "OPEN" => Some(Self::Open),
+                "SALVAGED" => Some(Self::Salvaged),
+                "WRITTEN_OFF" => Some(Self::WrittenOff),
+                _ => None,
+            }
+        }
+    }
+}
 /// Where an entry must be flushed before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -5104,6 +5229,13 @@ pub struct Recovery {
     /// As in the leader's NodeStatus.
     #[prost(string, repeated, tag = "2")]
     pub unfenced: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The present settings, to compare lost changes with. Nodes before 0.5.0 leave all three empty. WIRE.md has the topology's bytes.
+    #[prost(uint32, tag = "3")]
+    pub level: u32,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub topology: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "5")]
+    pub leader_preference: ::core::option::Option<LeaderPreference>,
 }
 /// What a takeover or a restore has not carried on. It may hold acknowledged entries. The cluster keeps this record through later
 /// takeovers and restores.
@@ -5139,6 +5271,12 @@ pub struct AbandonedHistory {
     pub at_us: i64,
     #[prost(string, tag = "12")]
     pub reason: ::prost::alloc::string::String,
+    /// Level 5: every end of its logs that a node, a directory or a backup has shown.
+    #[prost(message, repeated, tag = "13")]
+    pub ends: ::prost::alloc::vec::Vec<OldEnd>,
+    /// It was abandoned at level 5 or later, so the name of a directory says nothing about its end.
+    #[prost(bool, tag = "14")]
+    pub needs_ends: bool,
 }
 /// Nested message and enum types in `AbandonedHistory`.
 pub mod abandoned_history {
@@ -5226,6 +5364,9 @@ pub struct SalvageReport {
     pub first_pending: ::prost::alloc::vec::Vec<salvage_report::Pending>,
     #[prost(message, repeated, tag = "7")]
     pub left: ::prost::alloc::vec::Vec<salvage_report::Left>,
+    /// Level 5. A report without it closes a history only as its sender's statement.
+    #[prost(message, optional, tag = "8")]
+    pub evidence: ::core::option::Option<salvage_report::Evidence>,
 }
 /// Nested message and enum types in `SalvageReport`.
 pub mod salvage_report {
@@ -5252,12 +5393,41 @@ pub mod salvage_report {
         #[prost(string, tag = "2")]
         pub reason: ::prost::alloc::string::String,
     }
+    /// Something that the verdict rests on, and that nothing proves.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Statement {
+        #[prost(string, tag = "1")]
+        pub what: ::prost::alloc::string::String,
+        /// With TLS, the name in that person's certificate.
+        #[prost(string, tag = "2")]
+        pub by: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Evidence {
+        /// All ends that the salvage knew of, each with its state afterwards.
+        #[prost(message, repeated, tag = "1")]
+        pub ends: ::prost::alloc::vec::Vec<super::OldEnd>,
+        /// The ends of the sources themselves, including those that earlier runs have finished.
+        #[prost(message, repeated, tag = "2")]
+        pub read: ::prost::alloc::vec::Vec<super::OldEnd>,
+        /// Empty: recorded ends prove that the sources are complete, unless there are gaps.
+        #[prost(message, repeated, tag = "3")]
+        pub statements: ::prost::alloc::vec::Vec<Statement>,
+        /// The sources that are cut short or stale.
+        #[prost(string, repeated, tag = "4")]
+        pub incomplete: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordEndRequest {
+    #[prost(message, optional, tag = "1")]
+    pub end: ::core::option::Option<OldEnd>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecordSalvageRequest {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// At most 256 KiB.
+    /// At most 768 KiB.
     #[prost(message, optional, tag = "2")]
     pub report: ::core::option::Option<SalvageReport>,
     /// The id of the newest history when the salvage began. After a further takeover or restore, the report is refused.
@@ -5849,6 +6019,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("tercet.v1.Admin", "RecordSalvage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Records where the logs of an old data directory end. An end that is not salvaged opens its history again. Needs the role operator,
+        /// and level 5.
+        pub async fn record_end(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordEndRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbandonedHistory>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Frugal::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Admin/RecordEnd",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Admin", "RecordEnd"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Closes a history although entries may be missing. It is approved like a takeover. Level 4.
         pub async fn write_off_history(
             &mut self,
@@ -6319,6 +6514,15 @@ pub mod admin_server {
         async fn record_salvage(
             &self,
             request: tonic::Request<super::RecordSalvageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbandonedHistory>,
+            tonic::Status,
+        >;
+        /// Records where the logs of an old data directory end. An end that is not salvaged opens its history again. Needs the role operator,
+        /// and level 5.
+        async fn record_end(
+            &self,
+            request: tonic::Request<super::RecordEndRequest>,
         ) -> std::result::Result<
             tonic::Response<super::AbandonedHistory>,
             tonic::Status,
@@ -7207,6 +7411,49 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/tercet.v1.Admin/RecordEnd" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordEndSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::RecordEndRequest>
+                    for RecordEndSvc<T> {
+                        type Response = super::AbandonedHistory;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecordEndRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::record_end(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordEndSvc(inner);
+                        let codec = crate::codec::Frugal::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/tercet.v1.Admin/WriteOffHistory" => {
                     #[allow(non_camel_case_types)]
                     struct WriteOffHistorySvc<T: Admin>(pub Arc<T>);
@@ -7955,6 +8202,9 @@ pub struct HelloRequest {
     /// Describe your copy of the logs, too. Asked when a takeover is planned.
     #[prost(bool, tag = "41")]
     pub describe_copy: bool,
+    /// Where the logs of a fenced asker end, once its groups have stopped.
+    #[prost(message, optional, tag = "42")]
+    pub end: ::core::option::Option<OldEnd>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HelloResponse {
@@ -8036,6 +8286,9 @@ pub struct HelloResponse {
     /// Only if `describe_copy` was asked for.
     #[prost(message, optional, tag = "43")]
     pub copy: ::core::option::Option<PeerCopy>,
+    /// Where the logs of a fenced node end, once its groups have stopped.
+    #[prost(message, optional, tag = "44")]
+    pub end: ::core::option::Option<OldEnd>,
 }
 /// A node's copy of the logs.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -12,7 +12,7 @@ const MAX_NODES: usize = 64;
 /// A segment must hold the largest proposal twice, and its offsets have four bytes.
 const SEGMENT_MIB: std::ops::RangeInclusive<u32> = 16..=2_048;
 /// Most groups.
-const MAX_GROUPS: u32 = 1_024;
+pub const MAX_GROUPS: u32 = 1_024;
 /// Longest name of a site, zone or node, in bytes.
 const MAX_NAME_BYTES: usize = 32;
 /// Longest name of a cluster, in bytes.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use tercet_proto::v1;
+use tercet_recovery::abandoned::Abandoned;
 
 /// The data directories in a folder and its subfolders. Empty if the folder is one itself.
 pub(super) fn data_dirs_in(folder: &Path) -> Vec<PathBuf> {
@@ -44,5 +45,33 @@ pub(super) fn findings(report: &v1::SalvageReport) -> impl Iterator<Item = Strin
             report.unconfirmed.join(", ")
         )
     });
-    undecided.chain(report.gaps.iter().map(|gap| format!("MAY BE MISSING: {gap}"))).chain(unconfirmed)
+    let incomplete = report
+        .evidence
+        .iter()
+        .filter(|evidence| !evidence.incomplete.is_empty())
+        .map(|evidence| describe_incomplete(&evidence.incomplete));
+    undecided
+        .chain(report.gaps.iter().map(|gap| format!("MAY BE MISSING: {gap}")))
+        .chain(incomplete)
+        .chain(unconfirmed)
+}
+
+pub(super) fn describe_incomplete(sources: &[String]) -> String {
+    format!(
+        "NOT FINAL: these copies are cut short, stale or damaged, so copy them again: {}",
+        sources.join(", ")
+    )
+}
+
+/// Who has made a statement.
+pub(super) fn author(statement: &v1::salvage_report::Statement) -> &str {
+    if statement.by.is_empty() { "an operator without a certificate" } else { &statement.by }
+}
+
+/// What the verdict on a history rests on without a proof, one sentence each.
+pub(super) fn statements(history: &Abandoned) -> impl Iterator<Item = String> {
+    history
+        .statements()
+        .into_iter()
+        .map(|statement| format!("STATED by {}, not proven: {}", author(&statement), statement.what))
 }

@@ -5,9 +5,11 @@
 //! | `step` | a command to run, with the steps that get it approved |
 //! | `service` | the steps from the loss of a majority to the failback |
 //! | `histories` | the steps that salvage an abandoned history |
+//! | `clearing` | what a clearing house does meanwhile |
 //!
 //! [`tercet_recovery::guide`] finds the stage, and these files word it.
 
+mod clearing;
 mod histories;
 mod service;
 mod step;
@@ -52,7 +54,8 @@ Examples:
   tercet recovery status --dir salvage --from s3://bank/ledger --key-file safe.key --json
 
 It changes nothing. Run the commands that it prints, and then run it again. Name a node of each zone as an endpoint. The sources and keys that
-you give are put into those commands. The exit code is 0 when the recovery is finished, and 6 until then.")]
+you give are put into those commands. The exit code is 0 when the recovery is finished, and 6 until then. The verdict says whether
+recorded ends prove it, or whose statement it rests on.")]
 pub(crate) struct StatusArgs {
     /// A folder with old data directories; may be given several times
     #[arg(long = "dir", value_name = "FOLDER", default_value = "salvage")]
@@ -123,8 +126,23 @@ async fn approvals(client: &Client, has_certificate: bool) -> Result<Option<Coun
     }
 }
 
-/// The stages that are still to come, and the abandoned histories if a leader can tell them.
-async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>), Failure> {
+/// Where a recovery stands.
+struct Situation {
+    /// The stages that are still to come.
+    stages: Vec<Stage>,
+    /// The abandoned histories, if a leader can tell them.
+    all: Option<Vec<Abandoned>>,
+    clearing: Vec<Step>,
+}
+
+impl Situation {
+    fn without_leader(stage: Stage) -> Self {
+        let clearing = if stage.name == "no_leader" { Vec::new() } else { clearing::before() };
+        Self { stages: vec![stage], all: None, clearing }
+    }
+}
+
+async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
     let (client, certs) = (args.endpoint.connect()?, args.endpoint.certs());
     let mut shell = Shell::new(args.endpoint.endpoints_and_options()?.0.join(","), certs);
     let sources = Sources { folders: &args.dirs, from: &args.from, offload: &args.offload, keys: &args.keys };
@@ -134,16 +152,17 @@ async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>),
             let clusters =
                 blocking(move || url.map_or(Ok(Vec::new()), |url| service::backed_up_clusters(&url))).await;
             let clusters = clusters.inspect_err(|failure| warn(&failure.message)).unwrap_or_default();
-            return Ok((
-                vec![service::no_answer(&error.to_string(), sources.backup_flags(), &clusters)],
-                None,
-            ));
+            return Ok(Situation::without_leader(service::no_answer(
+                &error.to_string(),
+                sources.backup_flags(),
+                &clusters,
+            )));
         }
         topology => topology?.nodes,
     };
     let views = views::ask_all(&client, nodes).await;
     if let Some(stage) = service::unfinished_restore(&views, &shell) {
-        return Ok((vec![stage], None));
+        return Ok(Situation::without_leader(stage));
     }
     let leader = match guide::look(&client, &views).await? {
         Service::Up(leader) => leader,
@@ -151,7 +170,7 @@ async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>),
             shell.endpoint.clone_from(&survivor.info.client);
             let client = client.without_retries(&client.endpoint_of(&survivor.info))?;
             shell.approvals = approvals(&client, certs.is_some()).await?;
-            return Ok((vec![service::takeover(&survivor.info.name, takeover, &shell)], None));
+            return Ok(Situation::without_leader(service::takeover(&survivor.info.name, takeover, &shell)));
         }
     };
     // The endpoints may include nodes that go on in an abandoned epoch.
@@ -171,23 +190,24 @@ async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>),
         );
         failback = None;
     }
-    let stages = [
-        failback,
-        histories::salvage(&all, &sources, &views, &shell),
-        service::silent_voters(&views, leader, &shell),
-    ]
-    .into_iter()
-    .flatten();
-    Ok((stages.collect(), Some(all)))
+    let salvage = histories::salvage(&all, &sources, &views, &shell).await;
+    let clearing = if salvage.is_some() {
+        clearing::meanwhile(&shell, leader.groups.iter().any(|group| group.alone))
+    } else if all.iter().any(|history| history.is_tracked) {
+        clearing::afterwards()
+    } else {
+        Vec::new()
+    };
+    let stages = [failback, salvage, service::silent_voters(&views, leader, &shell)];
+    Ok(Situation { stages: stages.into_iter().flatten().collect(), all: Some(all), clearing })
 }
 
 async fn status(args: StatusArgs) -> Result<(), Failure> {
-    let (stages, all) = look(&args).await?;
+    let Situation { stages, all, clearing } = look(&args).await?;
     let (now, later) = (stages.first(), stages.get(1..).unwrap_or_default());
-    let summary = now.map_or_else(
-        || histories::conclusion(all.as_deref().unwrap_or_default()),
-        |now| now.summary.as_str(),
-    );
+    let summary = now
+        .map_or_else(|| histories::conclusion(all.as_deref().unwrap_or_default()), |now| now.summary.clone());
+    let is_proven = now.is_none() && all.iter().flatten().all(Abandoned::is_proven);
     let text = if args.json {
         let steps = |stage: &Stage| stage.steps.iter().map(Step::to_json).collect::<Vec<_>>();
         let later = later
@@ -197,12 +217,29 @@ async fn status(args: StatusArgs) -> Result<(), Failure> {
             "finished": now.is_none(), "stage": now.map_or("finished", |now| now.name), "summary": summary,
             "histories": all.map(|all| all.iter().map(histories::to_json).collect::<Vec<_>>()),
             "next": now.map(steps).unwrap_or_default(), "later": later.collect::<Vec<_>>(),
+            "proven": is_proven, "clearing": clearing.iter().map(Step::to_json).collect::<Vec<_>>(),
         });
         status.to_string()
     } else {
-        let mut lines =
-            vec![format!("{}: {summary}", if now.is_none() { "FINISHED" } else { "NOT FINISHED" })];
+        let verdict = match now {
+            Some(_) => "NOT FINISHED",
+            None if is_proven => "FINISHED",
+            None if all.iter().flatten().all(|history| history.statements().is_empty()) => {
+                "FINISHED, not proven"
+            }
+            None => "FINISHED as stated, not proven",
+        };
+        let mut lines = vec![format!("{verdict}: {summary}")];
         lines.extend(all.iter().flatten().flat_map(histories::to_lines));
+        if !clearing.is_empty() {
+            // As comments, because scripts run the printed commands, and these need the house's own values.
+            lines.extend([String::new(), "If you run a clearing house:".to_owned()]);
+            lines.extend(
+                clearing
+                    .iter()
+                    .flat_map(|step| [format!("  # {}", step.why), format!("  #   {}", step.command)]),
+            );
+        }
         if let Some(now) = now {
             lines.extend([String::new(), "Next:".to_owned()]);
             lines.extend(now.steps.iter().flat_map(Step::to_lines));

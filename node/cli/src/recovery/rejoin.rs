@@ -1,7 +1,8 @@
 //! `tercet rejoin`: gives a node that a takeover has left out an empty data directory, so that it can join the cluster again.
 //!
 //! Invariants: the old directory is kept whole beside the new one, unless its deletion is asked for; the two change places in one step, so a
-//! supervisor that starts the node at any moment finds either the one or the other.
+//! supervisor that starts the node at any moment finds either the one or the other; the old directory is fenced, and the cluster knows
+//! its end, before it is set aside.
 
 mod site;
 
@@ -16,9 +17,12 @@ use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
 use crate::common::members::{calls, change_all, changes};
 use crate::common::output::{notice, print, warn};
+use crate::recovery::ends::{is_whole, read_segments};
+use tercet_proto::client::Client;
 use tercet_recovery::abandoned;
 use tercet_replica::epoch::Standing;
 use tercet_replica::identity::{self, Resting};
+use tercet_replica::succession::ends::of_old_log;
 
 /// Arguments of `tercet rejoin`.
 #[derive(Debug, Args)]
@@ -80,7 +84,7 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
         }
         return print(&format!("{} is empty already: start the node now", data_dir.display()));
     }
-    let old = Resting::find(data_dir)?;
+    let mut old = Resting::find(data_dir)?;
     let client = args.endpoint.connect()?;
     let (cluster_id, epoch) = present_epoch(&client).await?;
     let refused = |why: String| Err(Failure::new(Exit::Refused, why));
@@ -89,7 +93,7 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
             "the directory is of another cluster than the one at the endpoint, {cluster_id}"
         ));
     }
-    let (node, own) = (&old.node, &old.epoch);
+    let (node, own) = (&old.node.clone(), old.epoch.clone());
     if own.epoch.number > epoch && own.standing != Standing::Fenced {
         return refused(format!(
             "{node} is in epoch {}, later than the cluster at the endpoint, {epoch}: if it is started, it fences that cluster",
@@ -101,12 +105,14 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
             "{node} belongs to the cluster's present epoch, {epoch}: there is nothing to rejoin; if its disk is lost, `tercet member replace {node}`"
         ));
     }
+    let unapproved = client.clone();
     let changes = changes(&client, node, Change::Replace, &[], false).await?;
     let Some(client) = args.approval.client(&args.endpoint, client, calls(&changes)?).await? else {
         return Ok(());
     };
     // If all was done before, only the directory is left.
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
+    fence_and_record(&unapproved, data_dir, &mut old).await?;
     if !identity::key::is_plain(data_dir) {
         notice(
             "tercet: the old directory is encrypted; the new one is only if the node is started with a key",
@@ -126,6 +132,28 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
     if args.wait {
         catch_up::wait(&client, node, false).await?;
         print(&format!("{node} has caught up"))?;
+    }
+    Ok(())
+}
+
+/// Fences the old directory, so that it can never resume its epoch, and tells the cluster where its logs end.
+async fn fence_and_record(client: &Client, dir: &Path, old: &mut Resting) -> Result<(), Failure> {
+    let log = read_segments(dir, old).unwrap_or_else(|error| {
+        warn(&format!("the old log cannot be read, so its end is not recorded: {error}"));
+        None
+    });
+    let whole = log.as_ref().filter(|log| is_whole(dir, old, log));
+    let all = abandoned::all(client).await?;
+    let Some(takeover) = all.last().and_then(|newest| newest.takeover()) else { return Ok(()) };
+    // A full or failing disk must not keep the node from rejoining.
+    if let Err(error) = old.fence(dir, takeover, whole.map_or(0, |log| log.log.report().durable_mark)) {
+        warn(&format!("never start the old directory again, because it could not be fenced: {error}"));
+    }
+    let epoch = old.epoch.epoch;
+    if let Some((log, owner)) = log.as_ref().zip(abandoned::owner_of(&all, &old.cluster_id, epoch)) {
+        let is_final = whole.is_some() && old.epoch.standing == Standing::Fenced;
+        abandoned::record_end(client, &all[owner], of_old_log(log, takeover.cluster_id, epoch), is_final)
+            .await?;
     }
     Ok(())
 }

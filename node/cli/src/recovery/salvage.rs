@@ -17,29 +17,27 @@ mod opened;
 mod printer;
 mod summary;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tercet_backup::ClusterId;
-use tercet_ledger::epoch::Epoch;
 use tercet_proto::client::Client;
 use tercet_proto::v1::Consistency;
-use tercet_recovery::abandoned::{self, Abandoned, owner_of};
-use tercet_recovery::salvage::{Order, Origin, Salvage, Scope, Source, ensure_shown};
+use tercet_recovery::abandoned::{self, Abandoned};
+use tercet_recovery::salvage::{Order, Salvage, Scope, ensure_shown};
 use tercet_storage::cipher::WrappingKeys;
 
-use self::backup::Copied;
 use self::opened::Opened;
 use self::printer::Printer;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::{counted, hex, notice};
+use crate::common::output::{counted, notice, warn};
 use crate::common::store_args::blocking;
 use crate::recovery::abandoned::{data_dirs_in, parse_reason};
 use crate::recovery::certificate::record_in;
+use crate::recovery::ends::{self, BackedUp};
 
 /// Arguments of `tercet salvage`.
 #[derive(Debug, Args)]
@@ -71,7 +69,7 @@ pub(crate) struct SalvageArgs {
     /// What `tercet certificate show --json` has printed of a takeover: reads that history, and earlier ones that are not salvaged
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
-    /// Reads only this history of `tercet recovery status`, even if it is closed [default: all that are not salvaged]
+    /// Reads only this history of `tercet recovery status`, even if it is closed [default: all of which something may not be salvaged]
     #[arg(long, value_name = "ID", conflicts_with = "certificate")]
     history: Option<String>,
     /// Books the entries that need no decision, and closes the history when nothing is missing
@@ -83,7 +81,7 @@ pub(crate) struct SalvageArgs {
     /// Books this entry in spite of the doubt that salvage has named. KEY may end with *; may be given several times
     #[arg(long, value_name = "JOURNAL:KEY", requires = "book")]
     accept: Vec<String>,
-    /// Leaves this entry as it is now, and records that decision. KEY may end with *; may be given several times
+    /// Leaves this entry, or this lost change to the cluster, as it is now, and records that decision. KEY may end with *; may be given several times
     #[arg(long, value_name = "JOURNAL:KEY", requires_all = ["book", "reason"])]
     leave: Vec<String>,
     /// With --leave: why
@@ -92,7 +90,7 @@ pub(crate) struct SalvageArgs {
     /// After a restore with --until or --through: also takes the entries behind that target. Name the wrong ones with --leave
     #[arg(long)]
     after_target: bool,
-    /// States that no node has run since its directory was copied, and that none will. Fenced and rejoined nodes do not need this
+    /// States that no node has run since its directory was copied, and that none will. The verdict then names you. It never overrides a recorded end
     #[arg(long = "final", requires = "book")]
     is_final: bool,
     /// Where the old ledgers' keys are kept while it runs: about 100 bytes an entry, or 300 for lone appends [default: the system's temporary files]
@@ -126,6 +124,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     let all = abandoned::all(&client).await?;
     let order = order_of(&client, &args, &all).await?;
     let mut salvage = Salvage::new(&client, &order, &all)?;
+    let backed_up = look_at_sources(&args, &keys, &all, &mut salvage).await?;
 
     let dirs = disks::expand(&args.dirs, &all, &|owner| salvage.wants(owner));
     disks::ensure_readable(&dirs, &keys)?;
@@ -135,11 +134,13 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
         log.log.archive().inspect(|archive| {
             archive.attach_stores(backups.for_tool(ClusterId(all[disk.owner].record.cluster_id)))
         });
-        sources.push(disk.source(log));
+        sources.push(disk.source(log, all[disk.owner].record.cluster_id));
         opened.disks.push(disk);
     }
     let unreadable = disks::unreadable(&dirs, &all);
-    for (copied, source) in read_backup(&args, &keys, &all, &salvage).await? {
+    for epoch in backed_up {
+        let (scratch, read) = (args.scratch.clone(), args.dirs.clone());
+        let (copied, source) = blocking(move || backup::copy(epoch, (scratch.as_deref(), &read))).await?;
         sources.push(source);
         opened.backups.push(copied);
     }
@@ -157,7 +158,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
         }
     }
     if !args.book {
-        return list(&args, &all, &salvage, &opened).await;
+        return list(&args, &all, &mut salvage, &opened).await;
     }
     let unfinished = salvage.book(&opened, &unreadable, &mut Printer::new(args.json)).await?;
     if unfinished > 0 {
@@ -176,7 +177,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
 async fn list(
     args: &SalvageArgs,
     all: &[Abandoned],
-    salvage: &Salvage<'_>,
+    salvage: &mut Salvage<'_>,
     opened: &Opened<'_>,
 ) -> Result<(), Failure> {
     let mut printer = Printer::new(args.json);
@@ -216,6 +217,7 @@ async fn order_of(client: &Client, args: &SalvageArgs, all: &[Abandoned]) -> Res
         reason: args.reason.clone().unwrap_or_default(),
         after_target: args.after_target,
         is_final: args.is_final,
+        operator: login_name(),
         has_backup: !args.from.is_empty(),
     })
 }
@@ -241,39 +243,42 @@ async fn certified(client: &Client, path: &Path, all: &[Abandoned]) -> Result<us
     found.ok_or_else(|| Failure::input(why))
 }
 
-/// Copies what the backup holds of the histories that are wanted.
-async fn read_backup(
+/// The operator's login name. Only a cluster without TLS records it.
+fn login_name() -> String {
+    let name = ["SUDO_USER", "USER", "LOGNAME"]
+        .into_iter()
+        .filter_map(std::env::var_os)
+        .find(|name| !name.is_empty());
+    let name = name.map_or_else(
+        || format!("user {}", rustix::process::getuid().as_raw()),
+        |name| name.to_string_lossy().into_owned(),
+    );
+    format!("{name:.64} (no certificate)")
+}
+
+/// Lets the salvage choose the closed histories of which the sources may hold more. Returns the epochs to read from the backup.
+async fn look_at_sources(
     args: &SalvageArgs,
     keys: &WrappingKeys,
     all: &[Abandoned],
-    salvage: &Salvage<'_>,
-) -> Result<Vec<(Copied, Source)>, Failure> {
-    let mut copies = Vec::new();
-    let clusters: BTreeSet<_> =
-        (0..all.len()).filter(|at| salvage.wants_backup(*at)).map(|at| all[at].record.cluster_id).collect();
-    for cluster in clusters {
-        let (from, keys) = (args.from.clone(), keys.clone());
-        let opened = blocking(move || {
-            backup::open(&from, &keys, ClusterId(cluster))?
-                .map(|repository| Ok::<_, Failure>((repository.known_epochs()?, repository)))
-                .transpose()
-        });
-        let Some((names, repository)) = opened.await? else { continue };
-        for name in names {
-            let epoch = Epoch { number: name.number, id: name.id };
-            let Some(owner) =
-                owner_of(all, &hex(&cluster), epoch).filter(|owner| salvage.wants_backup(*owner))
-            else {
-                continue;
-            };
-            let (repository, scratch, dirs) = (repository.clone(), args.scratch.clone(), args.dirs.clone());
-            let (copied, log) =
-                blocking(move || backup::copy(repository, name, (scratch.as_deref(), &dirs))).await?;
-            let origin = Origin::Backup(copied.gaps.clone());
-            copies.push((copied, Source { owner, epoch, log, origin }));
+    salvage: &mut Salvage<'_>,
+) -> Result<Vec<BackedUp>, Failure> {
+    for folder in &args.dirs {
+        for (dir, found) in ends::directories_in(folder, all, &|owner| !salvage.chosen().contains(&owner)) {
+            // A key that was retired after the salvage is not asked for again.
+            if all[found.owner].has_not_seen(&found.end) || disks::ensure_readable(&[dir], keys).is_ok() {
+                salvage.consider(&found);
+            }
         }
     }
-    Ok(copies)
+    let mut epochs = ends::backed_up(&args.from, keys, all, &|owner| salvage.wants_backup(owner)).await?;
+    match ends::backed_up(&args.from, keys, all, &|owner| !salvage.wants_backup(owner)).await {
+        Ok(others) => epochs.extend(others),
+        Err(failure) => warn(&format!("the backup is not compared with the closed histories: {failure}")),
+    }
+    epochs.iter().for_each(|epoch| salvage.consider(&epoch.found));
+    epochs.retain(|epoch| salvage.wants_backup(epoch.found.owner));
+    Ok(epochs)
 }
 
 #[cfg(test)]

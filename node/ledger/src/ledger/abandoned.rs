@@ -1,8 +1,8 @@
 //! The histories that takeovers and restores have abandoned. Only group 0 keeps them, from level 4 on.
 //!
-//! Invariants: a history is never forgotten, not even by a rebirth; a salvaged history never changes, and one that is written off
-//! opens again if a salvage finds undecided entries; the report of an open history is newer than the last takeover or restore, which may
-//! have lost what it counts.
+//! Invariants: a history is never forgotten, not even by a rebirth; the report of an open history is newer than the last takeover or
+//! restore, which may have lost what it counts. At level 4 a salvaged history never changes, and one that is written off opens again if a
+//! salvage finds undecided entries. From level 5 on, [`crate::old_ends`] has the rule.
 //!
 //! ```text
 //! index key, tag Q: the log index that opened it u64       value: tercet.v1.AbandonedHistory
@@ -18,12 +18,14 @@ use tercet_proto::text::quote;
 use tercet_proto::topology::Role;
 use tercet_proto::v1::AbandonedHistory;
 use tercet_proto::v1::abandoned_history::{Restore, State};
+use tercet_proto::v1::old_end::State as EndState;
 
 use super::catalog::each;
 use super::store::{self, KeyIndex, LedgerError, Pair, TAG_ABANDONED};
 use super::{Ledger, Outcome};
 use crate::epoch::{Epoch, Record};
 use crate::level;
+use crate::old_ends;
 
 /// The name of the history that was abandoned in favour of the epoch or cluster with the id `successor`.
 #[must_use]
@@ -60,19 +62,26 @@ impl Abandoned {
             // What people have decided still holds.
             let left = earlier.salvage.take().map(|report| report.left).filter(|left| !left.is_empty());
             earlier.salvage = left.map(|left| tercet_proto::v1::SalvageReport { left, ..Default::default() });
+            let salvaged = earlier.ends.iter_mut().filter(|end| end.state() == EndState::Salvaged);
+            salvaged.for_each(|end| end.set_state(EndState::Open));
             self.changed.insert(*at);
         }
         self.histories.insert(index, history);
         self.changed.insert(index);
     }
 
-    fn update(&mut self, change: AbandonedHistory, now_us: i64) -> Result<(), Refusal> {
+    fn update(&mut self, change: AbandonedHistory, now_us: i64, records_ends: bool) -> Result<(), Refusal> {
         let Some((at, history)) = self.histories.iter_mut().find(|(_, history)| history.id == change.id)
         else {
             let why =
                 format!("there is no history {}; `tercet recovery status` lists them", quote(&change.id));
             return Err(Refusal::new(Reason::RequestMalformed, "id", why));
         };
+        if records_ends {
+            old_ends::apply(history, change, now_us);
+            self.changed.insert(*at);
+            return Ok(());
+        }
         let has_pending = change.salvage.as_ref().is_some_and(|report| report.pending > 0);
         match (history.state(), change.state()) {
             (State::Salvaged, _) | (State::WrittenOff, State::WrittenOff) => return Ok(()),
@@ -119,6 +128,12 @@ impl Ledger {
         self.abandoned.histories.values()
     }
 
+    /// Group 0: whether the cluster's level lets it record the ends of old logs.
+    #[must_use]
+    pub fn records_ends(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.level >= level::RECORDED_ENDS)
+    }
+
     /// Group 0: the history that a restore to the present state abandons.
     #[must_use]
     pub fn abandoned_by_restore(&self, restore: Restore) -> Option<AbandonedHistory> {
@@ -147,7 +162,14 @@ impl Ledger {
             && record.number() > self.epoch()
             && let Some(history) = self.present_history(&record.epoch().id)
         {
-            self.abandoned.open(index, AbandonedHistory { takeover: record.encode().into(), ..history });
+            self.abandoned.open(
+                index,
+                AbandonedHistory {
+                    takeover: record.encode().into(),
+                    needs_ends: self.records_ends(),
+                    ..history
+                },
+            );
         }
     }
 
@@ -155,10 +177,10 @@ impl Ledger {
     pub(super) fn record_history(&mut self, index: u64, encoded: &[u8]) -> Outcome {
         let recorded = match AbandonedHistory::decode(encoded) {
             Ok(history) if history.restore.is_some() => {
-                self.abandoned.open(index, history);
+                self.abandoned.open(index, AbandonedHistory { needs_ends: self.records_ends(), ..history });
                 Ok(())
             }
-            Ok(change) => self.abandoned.update(change, self.recorded_at_us),
+            Ok(change) => self.abandoned.update(change, self.recorded_at_us, self.records_ends()),
             Err(_) => {
                 Err(Refusal::new(Reason::RequestMalformed, "", "the record of a history cannot be read"))
             }

@@ -217,7 +217,8 @@ pub enum Command {
     },
     /// Level 2: from here on the log is that of a new cluster. Only a restore writes it.
     Rebirth(Box<Rebirth>),
-    /// Group 0 only, level 4: an encoded `AbandonedHistory`. It opens the history of a restore, or records a salvage or a write-off.
+    /// Group 0 only, level 4: an encoded `AbandonedHistory`. It opens the history of a restore, or records a salvage, a write-off, or
+    /// from level 5 on the end of an old log.
     #[doc(hidden)]
     RecordHistory(Vec<u8>),
 }

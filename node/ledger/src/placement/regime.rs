@@ -76,6 +76,22 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// The policy as the RPCs show it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_proto(&self) -> tercet_proto::v1::GeoPolicy {
+        let amounts = self.budget.amounts.iter().map(|(currency, most)| {
+            (String::from_utf8_lossy(currency).into_owned(), u64::try_from(*most).unwrap_or(u64::MAX))
+        });
+        tercet_proto::v1::GeoPolicy {
+            geo_regime: self.as_str().into(),
+            degrade_after_ms: self.degrade_after_ms,
+            budget_entries: self.budget.entries,
+            budget_seconds: self.budget.seconds,
+            budget_amounts: amounts.collect(),
+        }
+    }
+
     /// The policy's name.
     #[must_use]
     pub const fn as_str(&self) -> &'static str {

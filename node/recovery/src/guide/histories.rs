@@ -1,16 +1,13 @@
 //! Finds the next stage of the salvage. Pure.
 //!
-//! Invariant: more sources are asked for only when every source at hand has been salvaged.
+//! Invariant: more sources are asked for only when every source at hand has been salvaged; no recovery is finished beside a source that
+//! may hold more.
 
-use crate::abandoned::{Abandoned, BACKUP, UNREADABLE};
+use tercet_ledger::old_ends::End as _;
+use tercet_proto::v1::OldEnd;
+use tercet_proto::v1::abandoned_history::State;
 
-/// An old directory that the operator has.
-pub struct AtHand {
-    /// Its history, as a position among all.
-    pub owner: usize,
-    /// Its name among the sources of a salvage.
-    pub name: String,
-}
+use crate::abandoned::{Abandoned, AtHand, BACKUP, source_name};
 
 pub enum Next<'a> {
     /// There are sources to read.
@@ -23,24 +20,44 @@ pub enum Next<'a> {
     Gather(&'a Abandoned),
 }
 
+/// Whether a history is closed, and a source at hand may hold more than was salvaged.
+pub fn is_challenged(all: &[Abandoned], source: &AtHand) -> bool {
+    let history = &all[source.owner];
+    history.is_tracked && !history.is_open() && history.has_not_seen(&source.end)
+}
+
+/// Whether another salvage of an open history can change its report.
+fn has_work(all: &[Abandoned], owner: usize, at_hand: &[AtHand], has_backup: bool) -> bool {
+    let history = &all[owner];
+    let report = history.report();
+    let mut own = at_hand.iter().filter(|source| source.owner == owner);
+    let has_unread = own.any(|source| {
+        history.has_not_seen(&source.end) || !history.has_read_by_name(&source_name(&source.end))
+    });
+    let is_useful =
+        |source: &AtHand| source.owner == owner || source.owner < owner && all[source.owner].was_booked();
+    let has_any = has_backup || at_hand.iter().any(is_useful);
+    let is_later = |end: &OldEnd| {
+        report.evidence.as_ref().is_none_or(|evidence| {
+            !evidence.ends.iter().any(|known| known.is_same(end) && known.basis == end.basis)
+        })
+    };
+    let is_outdated =
+        report.gaps.is_empty() && report.first_pending.is_empty() || history.stored.ends.iter().any(is_later);
+    has_unread || has_backup && !history.has_read_by_name(BACKUP) || has_any && is_outdated
+}
+
 /// None: no history needs anything.
 pub fn next<'a>(all: &'a [Abandoned], at_hand: &[AtHand], has_backup: bool) -> Option<Next<'a>> {
     let open = || all.iter().enumerate().rev().filter(|(_, history)| history.is_open());
-    let (_, newest) = open().next()?;
-    let has_work = |(at, history): (usize, &Abandoned)| {
-        let report = history.report();
-        let own = at_hand.iter().filter(|source| source.owner == at).map(|source| source.name.as_str());
-        let has_unread = own
-            .chain(has_backup.then_some(BACKUP))
-            .any(|name| report.sources.iter().all(|read| read.trim_end_matches(UNREADABLE) != name));
-        let is_useful =
-            |source: &AtHand| source.owner == at || source.owner < at && all[source.owner].was_booked();
-        let has_any = has_backup || at_hand.iter().any(is_useful);
-        has_unread || has_any && report.gaps.is_empty() && report.first_pending.is_empty()
-    };
-    if open().any(has_work) {
+    // Below level 5 a salvaged history records no further source, so the guide would ask for it for ever.
+    let can_record = |history: &Abandoned| history.records_ends || history.stored.state() != State::Salvaged;
+    let has_evidence =
+        at_hand.iter().any(|source| is_challenged(all, source) && can_record(&all[source.owner]));
+    if has_evidence || open().any(|(owner, _)| has_work(all, owner, at_hand, has_backup)) {
         return Some(Next::Salvage);
     }
+    let (_, newest) = open().next()?;
     let salvaged = || open().map(|(_, history)| history).filter(|_| has_backup || !at_hand.is_empty());
     let decide = salvaged().find(|history| !history.report().first_pending.is_empty()).map(Next::Decide);
     let confirm = salvaged().find(|history| !history.report().unconfirmed.is_empty()).map(Next::Confirm);

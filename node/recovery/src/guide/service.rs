@@ -42,11 +42,33 @@ pub enum Failback<'v> {
 
 pub async fn look<'v>(client: &dyn Control, views: &'v [NodeView]) -> Result<Service<'v>, Error> {
     let has_leader = |group| views::leader_of(views, group).is_some_and(|(_, status)| status.leader_id != 0);
-    if let Some(leader) = steering(views).filter(|_| views::groups(views).into_iter().all(has_leader)) {
+    let leader = steering(views).filter(|_| views::groups(views).into_iter().all(has_leader));
+    if let Some(leader) = leader.filter(|leader| has_majorities(views, leader)) {
         return Ok(Service::Up(leader));
     }
     let survivor = survivor(views).ok_or(Error::NoAnswer)?;
-    Ok(Service::Down(survivor, takeover(client, survivor).await?))
+    let takeover = takeover(client, survivor).await?;
+    // A leader keeps its role after it has lost its majority. But it may also reach voters that the operator does not.
+    if let (Some(leader), Takeover::Refused(_)) = (leader, &takeover) {
+        let node = views.iter().find(|view| view.info.name == leader.node).unwrap_or(survivor);
+        let is_confirmed = match client.at(&node.info)?.recovery().await {
+            Err(ClientError::Refused(refusal)) => refusal.reason == Reason::LevelRefused,
+            answer => answer.is_ok(),
+        };
+        if is_confirmed {
+            return Ok(Service::Up(leader));
+        }
+    }
+    Ok(Service::Down(survivor, takeover))
+}
+
+/// Whether most voters of each group answer, and take part.
+fn has_majorities(views: &[NodeView], leader: &v1::NodeStatus) -> bool {
+    views::groups(views).into_iter().filter_map(|group| views::leader_of(views, group)).all(|(_, group)| {
+        let answering =
+            views.iter().filter(|view| takes_part(view, leader) && group.voter_ids.contains(&view.info.id));
+        answering.count() * 2 > group.voter_ids.len()
+    })
 }
 
 /// The node to ask for a takeover: one with the newest history, and among those one whose logs are intact and reach furthest.
@@ -126,15 +148,17 @@ pub fn failback<'v>(views: &'v [NodeView], leader: &'v v1::NodeStatus) -> Option
     let (epoch, groups) = (leader.epoch, views::groups(views));
     let leaders =
         || groups.iter().filter_map(|group| views::leader_of(views, *group)).map(|(_, status)| status);
-    let is_missing = |view: &&NodeView| {
-        view.info.role == "voter" && leaders().any(|group| !group.voter_ids.contains(&view.info.id))
-    };
-    let missing: Vec<&NodeView> =
-        views.iter().filter(is_missing).filter(|_| epoch > Epoch::FIRST.number).collect();
     let has_old_log = |view: &NodeView| {
         !takes_part(view, leader)
             && view.status.iter().flat_map(|status| &status.groups).any(|group| group.last_index > 0)
     };
+    // A voter has an old log if its machine was restored from a snapshot.
+    let is_missing = |view: &&NodeView| {
+        view.info.role == "voter"
+            && (has_old_log(view) || leaders().any(|group| !group.voter_ids.contains(&view.info.id)))
+    };
+    let missing: Vec<&NodeView> =
+        views.iter().filter(is_missing).filter(|_| epoch > Epoch::FIRST.number).collect();
     let (absent, joining): (Vec<&NodeView>, Vec<&NodeView>) = missing.iter().partition(|view| {
         has_old_log(view) || groups.iter().any(|group| !views::is_member(views, *group, view.info.id))
     });

@@ -11,7 +11,7 @@ use tercet_proto::reason::{Reason, Retry};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::salvage_report::Pending;
-use tercet_replica::succession::salvage::History;
+use tercet_replica::succession::salvage::{Evidence, History};
 
 use super::decide::{Action, Decisions, ask, name_of};
 use super::outcome::{Judge, sets_timeout};
@@ -262,4 +262,24 @@ pub(super) async fn book(
             return Ok(());
         }
     }
+}
+
+/// The evidence of each entry that is neither in the cluster nor left out. It appends nothing.
+pub(super) async fn missing(
+    client: &dyn Control,
+    groups: &[History<'_>],
+    decisions: &Decisions,
+) -> Result<Vec<Evidence>, Error> {
+    let mut missing = Vec::new();
+    survey(client, groups, &Listed::new(), async |request, _, _| {
+        let is_missing =
+            |action: &Action| !matches!(action, Action::Ignore | Action::Present | Action::Leave);
+        let lines = request.iter().zip(decisions.of_request(&request));
+        missing.extend(
+            lines.filter(|(_, action)| is_missing(action)).map(|(line, _)| line.old.salvaged.evidence),
+        );
+        Ok(())
+    })
+    .await?;
+    Ok(missing)
 }

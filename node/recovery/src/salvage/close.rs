@@ -2,18 +2,25 @@
 //!
 //! Histories are booked from the newest to the oldest, because a newer one continues from what the cluster has, and may hold entries that
 //! were salvaged from an older one before.
+//!
+//! Invariant: evidence against a verdict is recorded before anything is booked or closed, so a run that is killed leaves no false verdict.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
+use tercet_ledger::old_ends::{End as _, is_salvaged};
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
+use tercet_proto::v1::old_end::State as EndState;
 use tercet_proto::v1::salvage_report::Left;
+use tercet_replica::succession::salvage::Evidence;
 
-use super::book::{Tally, book};
+use super::book::{Tally, book, missing};
+use super::changes::{CLUSTER, Change, lost_changes};
+use super::coverage::Coverage;
 use super::decide::{Decisions, matches, name_of, transaction_named};
 use super::order::Order;
 use super::output::{Event, Output};
-use super::sources::{Replayed, coverage, left_out};
+use super::sources::{Replayed, left_out, lost_records};
 use super::survey::lost_entries;
 use crate::abandoned::{Abandoned, BACKUP, UNREADABLE};
 use crate::control::Control;
@@ -25,35 +32,46 @@ const REPORTED_MAX: usize = 20;
 /// Maximum number of entries that one decision records by name. For more, it records its patterns.
 const NAMED_MAX: usize = 200;
 
-/// One run of `tercet salvage --book`.
+/// The journals and transactions that a later history has, too, and that are undecided or left out there.
+type HeldBack = HashSet<(String, String)>;
+
+/// One run that books.
 pub(super) struct Run<'a> {
     pub(super) client: &'a dyn Control,
     pub(super) order: &'a Order,
     pub(super) all: &'a [Abandoned],
-    pub(super) epochs: &'a [Replayed<'a>],
+    pub(super) branches: &'a [Replayed<'a>],
+    /// One for each history.
+    pub(super) coverages: &'a [Coverage],
     /// The directories whose logs could not be read, each with its history.
     pub(super) unreadable: &'a [(usize, String)],
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
     /// Salvages the histories at the positions `chosen`. Returns the number of histories that are not finished.
-    pub(super) async fn book_all(&self, chosen: &[usize], output: &mut dyn Output) -> Result<u64, Error> {
+    pub(super) async fn book_all(
+        &self,
+        chosen: &BTreeSet<usize>,
+        output: &mut dyn Output,
+    ) -> Result<u64, Error> {
         if !chosen.is_empty() {
             self.ensure_names_exist()?;
         }
-        let (mut unfinished, mut held_back) = (0, HashSet::new());
+        let with_lost_ends: Vec<usize> =
+            (0..self.all.len()).filter(|owner| self.has_lost_ends(*owner)).collect();
+        for owner in &with_lost_ends {
+            self.open_again(*owner, 0).await?;
+        }
+        let mut unfinished = 0;
+        let mut held_back = HeldBack::new();
         for (owner, history) in self.all.iter().enumerate().rev() {
             if chosen.contains(&owner) {
-                unfinished += u64::from(
-                    !self
-                        .book_history(owner, &mut held_back, output)
-                        .await
-                        .map_err(|error| Error::Interrupted(Box::new(error)))?,
-                );
+                let is_done = self.book_history(owner, &mut held_back, output).await;
+                unfinished += u64::from(!is_done.map_err(|error| Error::Interrupted(Box::new(error)))?);
                 continue;
             }
-            unfinished += u64::from(history.is_open());
-            let left = left_out(self.all, owner, self.epochs).into_iter().flat_map(|left| left.entries);
+            unfinished += u64::from(history.is_open() || with_lost_ends.contains(&owner));
+            let left = left_out(history, self.branches).into_iter().flat_map(|left| left.entries);
             held_back.extend(left.filter_map(|name| transaction_named(&name)));
         }
         Ok(unfinished)
@@ -61,120 +79,271 @@ impl Run<'_> {
 
     /// A mistyped `--leave` would let its entry be booked.
     fn ensure_names_exist(&self) -> Result<(), Error> {
-        let mut unmatched = [&self.order.accept[..], &self.order.leave[..]].concat();
-        let mut entries = self.epochs.iter().flat_map(|epoch| lost_entries(&epoch.groups));
-        while let Some(unknown) = unmatched.first() {
-            let Some(old) = entries.next() else {
-                return Err(Error::UnknownEntry(unknown.clone()));
-            };
-            let name = name_of(&old?);
+        let changes: Vec<String> =
+            (0..self.all.len()).flat_map(|owner| self.changes(owner)).map(|change| change.name()).collect();
+        let leave =
+            self.order.leave.iter().filter(|pattern| !changes.iter().any(|name| names_change(pattern, name)));
+        let mut unmatched: Vec<&String> = self.order.accept.iter().chain(leave).collect();
+        let mut entries = self.branches.iter().flat_map(|branch| lost_entries(&branch.groups));
+        while let Some(&unknown) = unmatched.first() {
+            let name = name_of(&entries.next().ok_or_else(|| Error::UnknownEntry(unknown.clone()))??);
             unmatched.retain(|pattern| !matches(pattern, &name));
         }
         Ok(())
     }
 
+    fn branches_of(&self, owner: usize) -> impl Iterator<Item = &'a Replayed<'a>> {
+        self.branches.iter().filter(move |branch| branch.source.owner == owner)
+    }
+
+    fn changes(&self, owner: usize) -> impl Iterator<Item = Change<'a>> {
+        let was_restored = self.all[owner..].iter().any(|history| history.takeover().is_none());
+        self.branches_of(owner).flat_map(move |branch| lost_changes(&branch.groups, was_restored))
+    }
+
+    /// Whether a later disaster has lost the record of an end of this history.
+    fn has_lost_ends(&self, owner: usize) -> bool {
+        let history = &self.all[owner];
+        let is_lost = |end: &v1::OldEnd| {
+            !is_salvaged(&history.stored, end) && !history.stored.ends.iter().any(|known| known.is_same(end))
+        };
+        history.records_ends && lost_records(history, self.branches).flat_map(|lost| &lost.ends).any(is_lost)
+    }
+
+    fn has_new_sources(&self, owner: usize) -> bool {
+        self.branches_of(owner)
+            .flat_map(|branch| &branch.source.ends)
+            .any(|end| self.all[owner].has_not_seen(end))
+    }
+
     /// What was read of a history, and the earlier decisions that this run does not take back.
     fn report_of(&self, owner: usize) -> v1::SalvageReport {
-        let mut report = coverage(self.all, owner, self.epochs, self.order.is_final);
+        let mut report = self.coverages[owner].report.clone();
         report
             .sources
             .extend(self.unreadable.iter().filter(|(of, _)| *of == owner).map(|(_, name)| name.clone()));
         report.sources.extend(self.order.has_backup.then(|| BACKUP.to_owned()));
-        report.left = left_out(self.all, owner, self.epochs);
+        report.gaps.truncate(REPORTED_MAX);
+        report.left = left_out(&self.all[owner], self.branches);
         report.left.iter_mut().for_each(|left| left.entries.retain(|name| !self.order.accept.contains(name)));
         report
     }
 
     /// Whether this run has every directory that the history's last salvage could read.
     fn has_earlier_directories(&self, owner: usize) -> bool {
-        let (earlier, now) = (
-            self.all[owner].stored.salvage.iter().flat_map(|report| &report.sources),
-            self.report_of(owner).sources,
-        );
+        let now = &self.coverages[owner].report.sources;
+        let earlier = self.all[owner].report().sources.iter();
         earlier.filter(|name| *name != BACKUP && !name.ends_with(UNREADABLE)).all(|name| now.contains(name))
     }
 
-    /// Returns whether nothing of it is missing any more. Adds the transactions that it has not booked to `held_back`.
+    /// What people have decided about the entries of a branch, when it is booked for the history `owner`.
+    fn decisions(&self, owner: usize, branch: &Replayed<'_>) -> Decisions {
+        let recorded = [owner, branch.source.owner].into_iter().flat_map(|owner| self.report_of(owner).left);
+        Decisions {
+            rebook: self.order.rebook,
+            accept: self.order.accept.clone(),
+            leave: recorded.flat_map(|left| left.entries).chain(self.order.leave.clone()).collect(),
+            is_dropped: self.all[branch.source.owner].has_target() && !self.order.after_target,
+            ..Default::default()
+        }
+    }
+
+    async fn record(&self, owner: usize, report: &v1::SalvageReport) -> Result<v1::AbandonedHistory, Error> {
+        let id = self.all[owner].stored.id.clone();
+        let newest_id = self.all.last().map(|newest| newest.stored.id.clone()).unwrap_or_default();
+        Ok(self
+            .client
+            .record_salvage(v1::RecordSalvageRequest { id, report: Some(report.clone()), newest_id })
+            .await?)
+    }
+
+    /// Records all known ends of a history, in a report that has read nothing new and so keeps the history open.
+    async fn open_again(&self, owner: usize, pending: u64) -> Result<(), Error> {
+        let earlier = self.all[owner].report();
+        let v1::SalvageReport { left, mut evidence, .. } = self.report_of(owner);
+        evidence.get_or_insert_default().read = earlier.evidence.clone().unwrap_or_default().read;
+        let gaps = vec!["new evidence has not been salvaged yet".to_owned()];
+        let pending = pending.max(earlier.pending);
+        self.record(owner, &v1::SalvageReport { gaps, pending, left, evidence, ..Default::default() })
+            .await
+            .map(drop)
+    }
+
+    /// Returns whether nothing of it is missing any more.
     async fn book_history(
         &self,
         owner: usize,
-        held_back: &mut HashSet<(String, String)>,
+        held_back: &mut HeldBack,
         output: &mut dyn Output,
     ) -> Result<bool, Error> {
-        let Self { client, order, all, .. } = *self;
-        let (history, mut report, mut tally) = (&all[owner], self.report_of(owner), Tally::default());
-        // What cannot be read of this history may have been salvaged from an earlier one. With fewer disks than then, entries that
-        // nobody acknowledged would look possible.
-        let is_read_again = |at: usize| {
-            at < owner && !report.gaps.is_empty() && all[at].was_booked() && self.has_earlier_directories(at)
-        };
-        for epoch in self
-            .epochs
-            .iter()
-            .filter(|epoch| epoch.source.owner == owner || is_read_again(epoch.source.owner))
-        {
-            let recorded = report.left.iter().cloned().chain(self.report_of(epoch.source.owner).left);
-            let decisions = Decisions {
-                rebook: order.rebook,
-                accept: order.accept.clone(),
-                leave: recorded.flat_map(|left| left.entries).chain(order.leave.clone()).collect(),
-                is_dropped: all[epoch.source.owner].has_target() && !order.after_target,
-                held_back: held_back.clone(),
-            };
-            book(client, &epoch.groups, &decisions, &mut tally).await?;
-            let pending = tally.undecided.iter().chain(&tally.waiting).map(|pending| &pending.entry);
-            held_back.extend(pending.chain(&tally.left).filter_map(|name| transaction_named(name)));
+        let history = &self.all[owner];
+        let is_closed = history.is_tracked && !history.is_open();
+        let mut overlooked = Vec::new();
+        for branch in self.branches_of(owner).filter(|_| is_closed) {
+            overlooked.extend(missing(self.client, &branch.groups, &self.decisions(owner, branch)).await?);
         }
-        let is_recorded = |name: &str| {
-            report.left.iter().flat_map(|left| &left.entries).any(|pattern| matches(pattern, name))
-        };
-        let is_decided_now =
-            |name: &&String| !is_recorded(name) && order.leave.iter().any(|pattern| matches(pattern, name));
-        let named: Vec<String> = tally.left.iter().filter(is_decided_now).cloned().collect();
-        let entries = if named.len() <= NAMED_MAX { named } else { order.leave.clone() };
-        report.left.push(Left { entries, reason: order.reason.clone() });
-        report.left.retain(|left| !left.entries.is_empty());
-        report.gaps.truncate(REPORTED_MAX);
-        (report.present, report.pending) =
-            (tally.present, (tally.undecided.len() + tally.waiting.len()) as u64);
-        report.first_pending = tally.undecided.iter().take(REPORTED_MAX).cloned().collect();
+        if history.records_ends && !overlooked.is_empty() {
+            self.open_again(owner, overlooked.len() as u64).await?;
+        }
+        let mut tally = Tally::default();
+        // Once a history is closed, the cluster may have changed its settings again.
+        if !is_closed || self.has_new_sources(owner) {
+            self.compare_changes(owner, &mut tally, output).await?;
+        }
+        let knows_less = history.stored.state() == State::Salvaged
+            && history.report().evidence.is_none()
+            && !self.has_earlier_directories(owner);
+        self.book_entries(
+            owner,
+            knows_less && !overlooked.contains(&Evidence::Acknowledged),
+            held_back,
+            &mut tally,
+        )
+        .await?;
         output.tell(Event::Booked(&tally))?;
 
-        let mut is_done = report.pending == 0 && report.gaps.is_empty();
+        let mut report = self.report_after(owner, &tally);
+        let mut after = history.clone();
         if history.is_tracked {
-            report = self.with_earlier_findings(owner, report, output)?;
-            let newest_id = all.last().map(|newest| newest.stored.id.clone()).unwrap_or_default();
-            let request = v1::RecordSalvageRequest {
-                id: history.stored.id.clone(),
-                report: Some(report.clone()),
-                newest_id,
-            };
-            let is_closed = client.record_salvage(request).await?.state() != State::Open;
-            if is_done && !is_closed {
-                report
-                    .gaps
-                    .push("some of its nodes are not fenced, and may still acknowledge entries".to_owned());
+            if overlooked.is_empty() && self.keeps_verdict(owner, &report) {
+                report = with_earlier_verdict(history, report);
+            } else if self.has_missed_decisions(owner, &report) {
+                output.tell(Event::FewerSources(&history.report().sources))?;
+                report = with_earlier_verdict(history, report);
             }
-            is_done = is_closed && report.pending == 0;
+            after.stored = self.record(owner, &report).await?;
+            if after.is_open() && report.pending == 0 && report.gaps.is_empty() {
+                let has_grown = after.stored.ends.iter().any(|end| end.state() != EndState::Salvaged);
+                let why = if has_grown {
+                    "a node has just reported a further end of its log"
+                } else {
+                    "some of its nodes are not fenced, and may still acknowledge entries"
+                };
+                report.gaps.push(why.to_owned());
+            }
         }
-        output.tell(Event::Reported { history, report: &report, tally: &tally, is_done })?;
+        let is_done =
+            report.pending == 0 && (report.gaps.is_empty() || after.stored.state() == State::WrittenOff);
+        output.tell(Event::Reported { history: &after, report: &report, tally: &tally, is_done })?;
         Ok(is_done)
     }
 
-    /// A run with fewer sources than the last one must not hide the undecided entries which that one has found.
-    fn with_earlier_findings(
+    async fn compare_changes(
         &self,
         owner: usize,
-        report: v1::SalvageReport,
+        tally: &mut Tally,
         output: &mut dyn Output,
-    ) -> Result<v1::SalvageReport, Error> {
-        let earlier = self.all[owner].stored.salvage.clone().unwrap_or_default();
-        let lacks_backup = !self.order.has_backup && earlier.sources.iter().any(|name| name == BACKUP);
-        let has_fewer = lacks_backup || !self.has_earlier_directories(owner);
-        if !has_fewer || report.gaps.is_empty() || report.pending >= earlier.pending {
-            return Ok(report);
+    ) -> Result<(), Error> {
+        let recorded = self.report_of(owner).left;
+        let leave = || recorded.iter().flat_map(|left| &left.entries).chain(&self.order.leave);
+        // Without a record of the history, no decision could be kept. Its changes are only listed.
+        for change in self.changes(owner).filter(|_| self.all[owner].is_tracked) {
+            match change.pending(self.client).await? {
+                Some(pending) if leave().any(|pattern| names_change(pattern, &pending.entry)) => {
+                    tally.left.push(pending.entry)
+                }
+                Some(pending) if !tally.undecided.contains(&pending) => {
+                    output.tell(Event::LostChange(change))?;
+                    tally.undecided.push(pending);
+                }
+                _ => {}
+            }
         }
-        output.tell(Event::FewerSources(&earlier.sources))?;
-        Ok(v1::SalvageReport { left: report.left, ..earlier })
+        Ok(())
     }
+
+    /// Adds the transactions that it has not booked to `held_back`.
+    async fn book_entries(
+        &self,
+        owner: usize,
+        doubts_possible: bool,
+        held_back: &mut HeldBack,
+        tally: &mut Tally,
+    ) -> Result<(), Error> {
+        // What cannot be read of this history may have been salvaged from an earlier one. With fewer disks than then, entries that
+        // nobody acknowledged would look possible.
+        let has_gaps = !self.coverages[owner].report.gaps.is_empty();
+        let is_read_again = |at: usize| {
+            at < owner && has_gaps && self.all[at].was_booked() && self.has_earlier_directories(at)
+        };
+        for branch in self
+            .branches
+            .iter()
+            .filter(|branch| branch.source.owner == owner || is_read_again(branch.source.owner))
+        {
+            let decisions =
+                Decisions { doubts_possible, held_back: held_back.clone(), ..self.decisions(owner, branch) };
+            book(self.client, &branch.groups, &decisions, tally).await?;
+            let pending = tally.undecided.iter().chain(&tally.waiting).map(|pending| &pending.entry);
+            held_back.extend(pending.chain(&tally.left).filter_map(|name| transaction_named(name)));
+        }
+        Ok(())
+    }
+
+    /// The report with this run's counts and decisions.
+    fn report_after(&self, owner: usize, tally: &Tally) -> v1::SalvageReport {
+        let mut report = self.report_of(owner);
+        let names = |pattern: &String, name: &str| {
+            if name.starts_with(CLUSTER) { names_change(pattern, name) } else { matches(pattern, name) }
+        };
+        let is_recorded = |name: &str| {
+            report.left.iter().flat_map(|left| &left.entries).any(|pattern| names(pattern, name))
+        };
+        let is_decided_now = |name: &&String| {
+            !is_recorded(name) && self.order.leave.iter().any(|pattern| names(pattern, name))
+        };
+        let named: Vec<String> = tally.left.iter().filter(is_decided_now).cloned().collect();
+        let entries = if named.len() <= NAMED_MAX { named } else { self.order.leave.clone() };
+        report.left.push(Left { entries, reason: self.order.reason.clone() });
+        report.left.retain(|left| !left.entries.is_empty());
+        report.present = tally.present;
+        report.pending = (tally.undecided.len() + tally.waiting.len()) as u64;
+        report.first_pending = tally.undecided.iter().take(REPORTED_MAX).cloned().collect();
+        let state = if report.pending == 0 { EndState::Salvaged } else { EndState::Open };
+        let ends = report.evidence.iter_mut().flat_map(|evidence| &mut evidence.ends);
+        ends.filter(|end| self.coverages[owner].reached.contains(end)).for_each(|end| end.set_state(state));
+        report
+    }
+
+    /// Whether a salvaged history stays closed although this run has too few sources to close it.
+    fn keeps_verdict(&self, owner: usize, report: &v1::SalvageReport) -> bool {
+        let history = &self.all[owner];
+        let has_missed_end = report
+            .evidence
+            .iter()
+            .flat_map(|evidence| &evidence.ends)
+            .any(|end| end.state() != EndState::Salvaged);
+        // New sources are judged together with the earlier ones only if the ends of those were recorded.
+        let is_judged_anew = history.report().evidence.is_some() && self.has_new_sources(owner);
+        history.stored.state() == State::Salvaged
+            && !report.gaps.is_empty()
+            && report.pending == 0
+            && !has_missed_end
+            && !is_judged_anew
+    }
+
+    /// A run with fewer sources than the last one must not hide the undecided entries which that one has found.
+    fn has_missed_decisions(&self, owner: usize, report: &v1::SalvageReport) -> bool {
+        let history = &self.all[owner];
+        let lacks_backup = !self.order.has_backup && history.has_read_by_name(BACKUP);
+        let has_fewer = lacks_backup || !self.has_earlier_directories(owner);
+        has_fewer && !report.gaps.is_empty() && report.pending < history.report().pending
+    }
+}
+
+/// A pattern for all entries does not extend to changes of the cluster.
+fn names_change(pattern: &str, name: &str) -> bool {
+    pattern.starts_with(CLUSTER) && matches(pattern, name)
+}
+
+/// The history's last report, with the sources, ends and decisions of a new one.
+fn with_earlier_verdict(history: &Abandoned, report: v1::SalvageReport) -> v1::SalvageReport {
+    let mut merged =
+        v1::SalvageReport { left: report.left, evidence: report.evidence, ..history.report().clone() };
+    merged.sources.extend(report.sources.into_iter().filter(|name| !history.report().sources.contains(name)));
+    if let Some(evidence) = &mut merged.evidence {
+        evidence.statements = history.statements();
+        evidence.incomplete.clear();
+    }
+    merged
 }

@@ -43,6 +43,8 @@ pub(super) struct Decisions {
     pub(super) leave: Vec<String>,
     /// A restore has dropped these entries on purpose, and nobody has asked for them.
     pub(super) is_dropped: bool,
+    /// The salvage that closed the history had more disks, which may have shown that a `possible` entry was not acknowledged.
+    pub(super) doubts_possible: bool,
     /// The journals and transactions that a later history has, too, and that are undecided or left out there.
     pub(super) held_back: HashSet<(String, String)>,
 }
@@ -180,6 +182,11 @@ impl Decisions {
                 "--accept",
             ),
             _ if verdict.was_sent_out => ask(old, &why, "--accept"),
+            _ if self.doubts_possible && old.salvaged.evidence == Evidence::Possible => ask(
+                old,
+                "an earlier salvage with more disks may have found that it was never acknowledged",
+                "--accept",
+            ),
             Some(flag) => ask(old, &why, flag),
             None => Action::Book(Box::new(entry.clone())),
         }

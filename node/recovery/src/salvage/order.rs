@@ -28,6 +28,8 @@ pub struct Order {
     pub after_target: bool,
     /// The operator states that no node has run since its directory was copied, and that none will.
     pub is_final: bool,
+    /// Who makes the statements of this run. With TLS, the cluster takes the name of the certificate instead.
+    pub operator: String,
     /// Whether a backup was searched, whatever it held.
     pub has_backup: bool,
 }

@@ -40,6 +40,8 @@ pub(super) struct Old {
     pub(super) request: Option<(u64, u32)>,
     /// Records before it are lost, so nobody knows whether it was booked or refused.
     pub(super) is_behind_gap: bool,
+    /// Its client has a receipt only if a survivor took over from an older copy of its directory.
+    pub(super) is_unlikely: bool,
 }
 
 /// What the journal has under the keys of an old entry.
@@ -69,8 +71,8 @@ pub(super) struct Holders {
     pub(super) may_lack_others: bool,
     /// It ends a session that has ended.
     pub(super) has_ended: bool,
-    /// It settles a session that holds payments now which it did not hold then.
-    pub(super) has_new_payments: bool,
+    /// It settles a session that holds other payments now than it did then.
+    pub(super) has_other_positions: bool,
     pub(super) has_unique_references: bool,
     /// The banks that either history has declared.
     pub(super) banks: Arc<Banks>,

@@ -3,16 +3,21 @@
 use tercet_proto::v1;
 
 use super::book::Tally;
+use super::changes::Change;
 use super::sources::Replayed;
 use crate::abandoned::Abandoned;
 use crate::error::Error;
 use crate::salvaged::Salvaged;
 
 pub enum Event<'a> {
-    /// The logs of an epoch have been replayed.
+    /// The logs of an epoch, or of one of its branches, have been replayed.
     Replayed(&'a Replayed<'a>),
+    /// The list may lack entries, because these sources are cut short or stale.
+    Incomplete(&'a [String]),
     /// One line of the list. `is_new`: an append of the list would book it.
     Listed { entry: &'a v1::Entry, salvaged: &'a Salvaged, text: &'a str, is_new: bool },
+    /// A lost change to the cluster needs a decision.
+    LostChange(Change<'a>),
     /// All entries of a history that need no decision are booked.
     Booked(&'a Tally),
     /// An earlier run has found undecided entries in these sources, and this run lacks some of them.

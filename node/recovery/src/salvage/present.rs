@@ -266,6 +266,15 @@ impl<'a> Present<'a> {
         }
     }
 
+    /// Whether a journal has this chain hash at a seq. True if that entry lies in a hole.
+    pub(super) async fn may_have(&self, journal: &str, seq: u64, chain_hash: &[u8]) -> Result<bool, Error> {
+        Ok(match self.get(journal, By::Seq(seq)).await? {
+            Lookup::Found(stored) => stored.chain_hash == chain_hash,
+            Lookup::InHole => true,
+            Lookup::Free => false,
+        })
+    }
+
     async fn by_key(&self, journal: &str, key: &str) -> Result<Lookup, Error> {
         match self.listed.get(&(journal.to_owned(), key.to_owned())) {
             Some(stored) => Ok(Lookup::Found(Box::new(stored.clone()))),
@@ -349,7 +358,7 @@ impl<'a> Present<'a> {
             };
         }
         if let Some(Body::Settlement(lost)) = &entry.body {
-            holders.has_new_payments = journal.joined.contains(&(lost.session, lost.currency.clone()));
+            holders.has_other_positions = journal.joined.contains(&(lost.session, lost.currency.clone()));
         }
         Ok(holders)
     }

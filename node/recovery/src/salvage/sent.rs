@@ -9,13 +9,14 @@ use std::collections::HashMap;
 use tercet_ledger::records::is_delivery_key;
 use tercet_proto::v1::entry::Kind;
 use tercet_replica::succession::salvage::Evidence;
+use tercet_storage::mutants::Mutant;
 
 use super::outcome::{Old, Verdict};
 use super::repeat::is_repeated;
 use crate::salvaged::Recorded;
 use crate::salvaged::now::Now;
 
-const WHY: &str = "its sender has no receipt, but a later settlement, seal or delivery of the lost history may have sent it out";
+const WHY: &str = "the disks show no receipt for it, but a later settlement, seal or delivery of the lost history may have sent it out";
 
 /// By journal: the seq of the last lost record of a settlement, a seal or a delivery.
 #[derive(Debug, Default)]
@@ -39,7 +40,8 @@ impl SentOut {
     /// Marks the verdict on an entry that would be passed over although it may have been sent out.
     pub(super) fn review(&self, old: &Old, mut verdict: Verdict) -> Verdict {
         let last = self.0.get(&old.salvaged.journal);
-        verdict.was_sent_out = old.salvaged.evidence == Evidence::NotAcknowledged
+        verdict.was_sent_out = (old.salvaged.evidence == Evidence::NotAcknowledged || old.is_unlikely)
+            && !Mutant::SentOutPassedOver.is_planted()
             && old.entry.kind() != Kind::Note
             && booked_seq(old).zip(last).is_some_and(|(seq, last)| seq <= *last);
         if verdict.was_sent_out && verdict.now != Now::Present && !is_repeated(&old.entry) {

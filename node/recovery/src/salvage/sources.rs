@@ -1,21 +1,24 @@
-//! The old logs of each abandoned epoch: replays them, and says whether they can lack an acknowledged entry.
+//! The old logs of each abandoned epoch, and their replay.
 //!
-//! Invariant: a history counts as wholly read only if every epoch that any of its sources names is wholly read.
+//! An epoch has one branch, unless machines were put back to snapshots and have acknowledged other entries in it.
+//!
+//! Invariant: the logs of one branch agree in everything that they know to be committed.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use tercet_base::hex::encode as hex;
-use tercet_ledger::epoch::{Epoch, Record, Standing, State};
+use tercet_ledger::epoch::{Epoch, Record, State};
 use tercet_ledger::ledger::Ledger;
+use tercet_ledger::old_ends::{End as _, is_same_record};
 use tercet_ledger::placement::Voter;
 use tercet_proto::v1;
+use tercet_replica::succession::ends::record_at;
 use tercet_replica::succession::salvage::{History, OldLog, histories_from_checkpoints};
 use tercet_storage::index::Index;
 
-use crate::abandoned::{Abandoned, owner_of, source_name};
+use super::forks::{has_resumed, have_forked};
+use crate::abandoned::Abandoned;
 use crate::error::Error;
 
 /// A checkpoint's state, with the index that holds it.
@@ -38,7 +41,7 @@ pub trait Sources {
 pub struct Source {
     /// Its history, as a position among all.
     pub owner: usize,
-    pub epoch: Epoch,
+    pub end: v1::OldEnd,
     pub log: OldLog,
     pub origin: Origin,
 }
@@ -54,87 +57,110 @@ pub struct Directory {
     pub state: State,
     /// Whether it has the name that `tercet rejoin` gives it.
     pub is_set_aside: bool,
-}
-
-impl Directory {
-    /// Whether its node can never add to it: the node is fenced, or the directory was set aside after one of `takeovers`.
-    fn is_final(&self, takeovers: &[Record]) -> bool {
-        self.state.standing == Standing::Fenced
-            || self.is_set_aside && takeovers.iter().any(|record| record.follows == self.state.epoch)
-    }
+    /// Whether nothing in the directory shows that its log is damaged or cut short.
+    pub is_whole: bool,
 }
 
 /// Records that the backup cannot give.
-#[derive(Clone)]
 pub struct Gap {
     pub group: u32,
     pub records: RangeInclusive<u64>,
     pub cause: String,
 }
 
-/// All logs of one epoch.
-pub(super) struct EpochLogs {
+/// The logs of one branch of an epoch.
+pub(super) struct Branch {
     /// Its history, as a position among all.
     pub(super) owner: usize,
     pub(super) epoch: Epoch,
     logs: Vec<OldLog>,
+    /// The end of each log.
+    pub(super) ends: Vec<v1::OldEnd>,
     /// For each log: its position among the sources, and its origin.
     origins: Vec<(usize, Origin)>,
     /// Where the new history parts from these logs.
     pub(super) seen: Record,
+    /// Whether it parts from the log that was carried on before that log's last committed record.
+    pub(super) parts_early: bool,
+    /// Whether two records of its epoch can have the same term and index.
+    needs_digests: bool,
 }
 
-/// Sorts the sources by epoch.
-pub(super) fn by_epoch(all: &[Abandoned], sources: Vec<Source>) -> Vec<EpochLogs> {
-    let mut epochs: Vec<EpochLogs> = Vec::new();
-    for (position, Source { owner, epoch, log, origin }) in sources.into_iter().enumerate() {
-        let at =
-            epochs.iter().position(|one| (one.owner, one.epoch) == (owner, epoch)).unwrap_or_else(|| {
-                let seen = all[owner].record.clone();
-                epochs.push(EpochLogs { owner, epoch, logs: Vec::new(), origins: Vec::new(), seen });
-                epochs.len() - 1
+/// Sorts the sources by epoch and branch.
+pub(super) fn by_branch(all: &[Abandoned], sources: Vec<Source>) -> Vec<Branch> {
+    let known = |(owner, history): (usize, &Abandoned)| {
+        let own = sources.iter().filter(|source| source.owner == owner).map(|source| &source.end);
+        history.stored.ends.iter().chain(own).cloned().collect()
+    };
+    let known: Vec<Vec<v1::OldEnd>> = all.iter().enumerate().map(known).collect();
+    let mut branches: Vec<Branch> = Vec::new();
+    for (position, Source { owner, end, log, origin }) in sources.into_iter().enumerate() {
+        let epoch = end.in_epoch();
+        let fits = |branch: &Branch| {
+            let mut members = branch.logs.iter().zip(&branch.ends);
+            (branch.owner, branch.epoch) == (owner, epoch)
+                && !members.any(|member| have_forked([member, (&log, &end)], &known[owner]))
+        };
+        let at = branches.iter().position(fits).unwrap_or_else(|| {
+            let seen = all[owner].record.clone();
+            branches.push(Branch {
+                owner,
+                epoch,
+                logs: Vec::new(),
+                ends: Vec::new(),
+                origins: Vec::new(),
+                seen,
+                parts_early: false,
+                needs_digests: has_resumed(epoch, &known[owner]),
             });
-        epochs[at].logs.push(log);
-        epochs[at].origins.push((position, origin));
+            branches.len() - 1
+        });
+        branches[at].logs.push(log);
+        branches[at].ends.push(end);
+        branches[at].origins.push((position, origin));
     }
-    epochs
+    branches
 }
 
 /// The takeovers of one history's cluster that the cluster or an old directory knows.
 pub(super) fn takeovers<'e>(
     all: &[Abandoned],
     owner: usize,
-    epochs: impl Iterator<Item = &'e EpochLogs>,
+    epochs: impl Iterator<Item = &'e Branch>,
 ) -> Vec<Record> {
     let named = epochs
-        .flat_map(EpochLogs::directories)
+        .flat_map(Branch::directories)
         .flat_map(|(_, dir)| dir.state.record.iter().chain(dir.state.fenced_by()))
         .cloned();
     let known = named.chain(all.iter().filter_map(Abandoned::takeover).cloned());
     known.filter(|record| record.cluster_id == all[owner].record.cluster_id).collect()
 }
 
-/// An epoch's logs with the ledgers of its groups.
+/// A branch's logs with the ledgers of its groups.
 pub struct Replayed<'a> {
-    pub(super) source: &'a EpochLogs,
+    pub(super) source: &'a Branch,
     pub groups: Vec<History<'a>>,
 }
 
-impl EpochLogs {
-    /// A directory that is not final cannot prove that its node lacked an entry. So it is treated like one that its node no longer uses.
-    pub(super) fn distrust_early_copies(&mut self, takeovers: &[Record]) {
-        for (log, (_, origin)) in self.logs.iter_mut().zip(&self.origins) {
-            if matches!(origin, Origin::Directory(dir) if !dir.is_final(takeovers)) {
-                log.incarnation = u64::MAX;
-            }
-        }
-    }
-
-    fn directories(&self) -> impl Iterator<Item = (&OldLog, &Directory)> {
-        self.logs.iter().zip(&self.origins).filter_map(|(log, (_, origin))| match origin {
-            Origin::Directory(directory) => Some((log, directory)),
+impl Branch {
+    pub(super) fn directories(&self) -> impl Iterator<Item = (&v1::OldEnd, &Directory)> {
+        self.ends.iter().zip(&self.origins).filter_map(|(end, (_, origin))| match origin {
+            Origin::Directory(directory) => Some((end, directory)),
             Origin::Backup(_) => None,
         })
+    }
+
+    /// Whether these logs have the last record of each group of an end.
+    pub(super) fn reaches(&self, end: &v1::OldEnd) -> bool {
+        let has_last = |(group, last): (u32, &v1::old_end::Record)| {
+            let mut found = self.logs.iter().filter_map(|old| record_at(&old.log, group, last.index));
+            last.index == 0
+                || found.any(
+                    |record| if self.needs_digests { record == *last } else { is_same_record(&record, last) },
+                )
+        };
+        self.epoch == end.in_epoch()
+            && (self.ends.iter().any(|own| own.has_same_records(end)) || (0..).zip(&end.groups).all(has_last))
     }
 
     pub(super) fn replay(&self, places: &[Voter], sources: &dyn Sources) -> Result<Replayed<'_>, Error> {
@@ -177,110 +203,26 @@ impl Replayed<'_> {
             })
             .collect()
     }
-
-    /// Why these logs may lack acknowledged entries.
-    fn gaps(&self, history: &Abandoned, known: &[Record], all_are_final: bool) -> BTreeSet<String> {
-        let EpochLogs { epoch, seen, .. } = self.source;
-        let is_final = |log: &OldLog| {
-            self.source
-                .directories()
-                .any(|(own, disk)| std::ptr::eq(own, log) && (all_are_final || disk.is_final(known)))
-        };
-        let record = Record { survivors: history.carried_on(*epoch, known), ..seen.clone() };
-        let began = known.iter().find(|record| record.epoch() == *epoch);
-        let name_of = |id: &u64| {
-            self.groups
-                .iter()
-                .find_map(|group| group.node_name(*id))
-                .map_or_else(|| format!("node {id}"), str::to_owned)
-        };
-        let mut gaps = Vec::new();
-        if self.groups.len() < seen.groups.len() {
-            gaps.push("no source holds the logs of all groups".to_owned());
-        }
-        for group in &self.groups {
-            gaps.extend(
-                group
-                    .lost_behind_position()
-                    .map(|lost| format!("no source can read {}", records(&lost, group.group()))),
-            );
-            gaps.extend(group.unread_voters(&record, began, &is_final).map(|unread| {
-                match unread.iter().map(name_of).collect::<Vec<_>>() {
-                    names if names.is_empty() => {
-                        "the sources do not show who its last voters were".to_owned()
-                    }
-                    names => format!(
-                        "{} can have acknowledged more, and no final, intact copy of their disks was read",
-                        names.join(", ")
-                    ),
-                }
-            }));
-        }
-        gaps.into_iter().map(|gap| format!("epoch {}: {gap}", epoch.number)).collect()
-    }
 }
 
-fn records(range: &RangeInclusive<u64>, group: u32) -> String {
+pub(super) fn records(range: &RangeInclusive<u64>, group: u32) -> String {
     format!("entries {} to {} of group {group}", range.start(), range.end())
 }
 
-/// What was read of the history `all[owner]`, and what may be missing. `all_are_final`: the operator has stated that no node has run since
-/// its directory was copied.
-pub(super) fn coverage(
-    all: &[Abandoned],
-    owner: usize,
-    replayed: &[Replayed<'_>],
-    all_are_final: bool,
-) -> v1::SalvageReport {
-    let (history, known) = (&all[owner], takeovers(all, owner, replayed.iter().map(|one| one.source)));
-    let own = || replayed.iter().filter(|one| one.source.owner == owner);
-    let disks = || own().flat_map(|one| one.source.directories());
-    let name = |(log, dir): (&OldLog, &Directory)| source_name(&log.name, dir.state.epoch);
-    let mut gaps: BTreeSet<String> = own().flat_map(|one| one.gaps(history, &known, all_are_final)).collect();
-    let named = known.iter().flat_map(|record| [record.follows, record.epoch()]).chain([history.base]);
-    for epoch in named.filter(|epoch| owner_of(all, &hex(&history.record.cluster_id), *epoch) == Some(owner))
-    {
-        // Without a log, only the first epoch's voters are known: they are those of the topology.
-        let carried: BTreeSet<u64> =
-            history.carried_on(epoch, &known).iter().map(|survivor| survivor.node).collect();
-        let is_carried_on = epoch == Epoch::FIRST
-            && history.record.losses.is_empty()
-            && carried.len() * 2 > history.stored.voters.len();
-        if !is_carried_on && own().all(|one| one.source.epoch != epoch) {
-            gaps.insert(format!("epoch {}: none of its data directories was read", epoch.number));
-        }
-    }
-    if gaps.is_empty() && disks().next().is_none() {
-        gaps.insert(
-            "no data directory was read, and a backup cannot show that nothing came after it".to_owned(),
-        );
-    }
-    let is_unconfirmed =
-        |(_, disk): &(&OldLog, &Directory)| !all_are_final && !gaps.is_empty() && !disk.is_final(&known);
-    v1::SalvageReport {
-        sources: disks().map(name).collect(),
-        unconfirmed: disks().filter(is_unconfirmed).map(name).collect(),
-        gaps: gaps.into_iter().collect(),
-        ..Default::default()
-    }
+/// What the replayed logs had recorded of a history before a later disaster.
+pub(super) fn lost_records<'r>(
+    history: &'r Abandoned,
+    replayed: &'r [Replayed<'_>],
+) -> impl Iterator<Item = &'r v1::AbandonedHistory> {
+    let recorded = replayed.iter().flat_map(|branch| &branch.groups).flat_map(History::abandoned);
+    recorded.filter(|lost| lost.id == history.stored.id)
 }
 
-/// What people have decided to leave out of the history `all[owner]`. A later disaster may have lost that record, so the replayed logs
-/// are asked, too.
-pub(super) fn left_out(
-    all: &[Abandoned],
-    owner: usize,
-    replayed: &[Replayed<'_>],
-) -> Vec<v1::salvage_report::Left> {
-    let stored = &all[owner].stored;
-    let lost = replayed
-        .iter()
-        .flat_map(|epoch| &epoch.groups)
-        .flat_map(History::abandoned)
-        .filter(|lost| lost.id == stored.id);
+/// What people have decided to leave out of a history.
+pub(super) fn left_out(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<v1::salvage_report::Left> {
     let mut decisions = Vec::new();
-    for left in std::iter::once(stored)
-        .chain(lost)
+    for left in std::iter::once(&history.stored)
+        .chain(lost_records(history, replayed))
         .flat_map(|history| &history.salvage)
         .flat_map(|report| &report.left)
     {

@@ -1,12 +1,15 @@
 //! Judges the lost entries of one epoch against the cluster, and hands them on request by request.
 
+use std::collections::BTreeSet;
+
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_base::hex::encode as hex;
+use tercet_clearing::Journals;
 use tercet_clearing::text::utc;
 use tercet_ledger::records::{is_delivery_key, is_salvaged_hold_key};
 use tercet_proto::json::{ENTRY, to_json};
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::entry::{Body, Kind};
 use tercet_replica::succession::salvage::{Evidence, Found, History, SalvageError};
 
 use super::outcome::{Judge, Old, Verdict};
@@ -90,7 +93,14 @@ pub(super) async fn survey(
     }
     let look_up = async |old: Result<Old, SalvageError>| {
         let old = old?;
-        present.holders(&old).await.map(|holders| (old, holders))
+        let mut holders = present.holders(&old).await?;
+        if let Some(Body::Settlement(lost)) =
+            old.entry.body.as_ref().filter(|_| holders.own.as_ref().is_some_and(|own| own.refused.is_none()))
+        {
+            holders.has_other_positions |=
+                differs_in_positions(client, groups, &old.salvaged.journal, lost).await?;
+        }
+        Ok::<_, Error>((old, holders))
     };
     let journal_of = |line: &Line| present.journals.get(&line.old.salvaged.journal);
     let (mut entries, mut request) = (lost_entries(groups).peekable(), Vec::<Line>::new());
@@ -132,6 +142,34 @@ pub(super) async fn survey(
     }
 }
 
+/// Whether a settlement that has been repeated moves other amounts than the lost one.
+async fn differs_in_positions(
+    client: &dyn Journals,
+    groups: &[History<'_>],
+    journal: &str,
+    lost: &v1::Settlement,
+) -> Result<bool, Error> {
+    let Some(group) =
+        groups.iter().find(|group| group.is_exact() && group.ledger().journal(journal).is_some())
+    else {
+        return Ok(false);
+    };
+    let Some(then) = group.ledger().session(journal, lost.session).map_err(Error::other)? else {
+        return Ok(false);
+    };
+    let then = then.positions.iter().filter(|row| row.currency == lost.currency.as_bytes());
+    let then: BTreeSet<_> =
+        then.map(|row| (row.participant.to_string(), row.totals.balance().to_string())).collect();
+    let now = client
+        .positions(journal, lost.session)
+        .await?
+        .positions
+        .into_iter()
+        .filter(|row| row.currency == lost.currency);
+    let now: BTreeSet<_> = now.map(|row| (row.participant, row.position)).collect();
+    Ok(then.symmetric_difference(&now).any(|(_, position)| position != "0"))
+}
+
 fn is_same_request(one: &Old, next: &Old) -> bool {
     let request = |old: &Old| (old.request, old.salvaged.evidence, old.salvaged.net_request.clone());
     one.request.is_some() && one.salvaged.journal == next.salvaged.journal && request(one) == request(next)
@@ -165,6 +203,7 @@ impl From<Found> for Old {
         };
         Self {
             request: found.atomic_request(),
+            is_unlikely: found.is_unlikely(),
             is_behind_gap: found.is_behind_gap(),
             entry: found.entry,
             salvaged,

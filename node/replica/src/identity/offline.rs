@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FlockOperation, OFlags, RenameFlags, flock, renameat_with};
 use tercet_base::durable::{self, Access};
+use tercet_storage::RecoveryReport;
 
 use super::file::{self, NodeFile};
+use super::parts::{FoundLog, GoesOn, Noted, judge_log};
 use super::{IdentityError, of_file};
 use crate::epoch;
 
@@ -73,6 +75,7 @@ pub struct Resting {
     pub cluster_id: String,
     /// The node's state in its epoch.
     pub epoch: epoch::State,
+    noted: Noted,
     _lock: File,
 }
 
@@ -83,9 +86,38 @@ impl Resting {
     /// The directory belongs to no node or is in use, or its file EPOCH is missing or damaged.
     pub fn find(dir: &Path) -> Result<Self, IdentityError> {
         let (lock, node, epoch) = (lock(dir)?, read_apart(dir)?, epoch_of(dir)?);
+        let noted = Noted { store: node.store(), starts: node.starts, batch: node.batch };
         let NodeFile { node_id, node, incarnation, cluster_id, .. } = node;
         let cluster_id = cluster_id.unwrap_or_default();
-        Ok(Self { node_id, node, incarnation, cluster_id, epoch, _lock: lock })
+        Ok(Self { node_id, node, incarnation, cluster_id, epoch, noted, _lock: lock })
+    }
+
+    /// Whether a log is the one that NODE describes, and reaches as far. NODE lags by a few seconds unless the node was stopped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fits_log(&self, found: &RecoveryReport) -> bool {
+        judge_log(self.noted, Some(FoundLog::of(found))) == Ok(GoesOn::Whole)
+    }
+
+    /// Fences the directory, and notes in NODE how far its log is durable, so that a copy which is cut short shows that.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    #[doc(hidden)]
+    pub fn fence(&mut self, dir: &Path, takeover: &epoch::Record, batch: u64) -> Result<(), IdentityError> {
+        let failed =
+            |name, error| IdentityError::Io { dir: dir.to_path_buf(), source: of_file(name, &error) };
+        if let Some(fenced) = self.epoch.fence(takeover) {
+            epoch::write(dir, self.node_id, self.incarnation, &fenced)
+                .map_err(|error| failed("EPOCH", error))?;
+            self.epoch = fenced;
+        }
+        if batch > self.noted.batch {
+            let mut file = read_apart(dir)?;
+            file.batch = batch;
+            file.write(dir).map_err(|error| failed("NODE", error))?;
+        }
+        Ok(())
     }
 }
 

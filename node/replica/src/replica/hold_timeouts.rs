@@ -51,9 +51,14 @@ impl Replica {
     pub fn is_recovery_open(&self) -> bool {
         let Some(zero) = self.group_zero().ok().filter(|zero| zero.is_opened()) else { return true };
         let ledger = zero.state().ledger();
+        let skipped = if Mutant::OnlyNewestHistory.is_planted() {
+            ledger.abandoned().count().saturating_sub(1)
+        } else {
+            0
+        };
         ledger.cluster().is_none()
             || self.is_original(&ledger)
-            || ledger.abandoned().any(|history| history.state() == State::Open)
+            || ledger.abandoned().skip(skipped).any(|history| history.state() == State::Open)
     }
 }
 

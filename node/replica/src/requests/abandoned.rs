@@ -1,15 +1,24 @@
-//! Reads the abandoned histories on the leader of group 0.
+//! Reads the abandoned histories, and records their salvage or write-off. This runs on the leader of group 0.
 //!
-//! Invariant: the answer includes the history that the present epoch has abandoned.
+//! Invariants: an answer includes the history that the present epoch has abandoned; no history is closed while a node that a takeover has
+//! given up may still acknowledge entries; the node, and not the caller, decides from a report whether the history is salvaged.
 
+use prost::Message as _;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::v1::abandoned_history::State;
+use tercet_proto::v1::old_end::Basis;
 
+use crate::ledger::{Command, Preference, describe_history};
 use crate::level;
 use crate::raft::group::NoReadPoint;
 use crate::replica::Replica;
 use crate::requests::route::REQUEST_TIMEOUT;
+use crate::succession::{ends, unfenced};
+
+const REPORT_BYTES_MAX: usize = 768 << 10;
+const REASON_BYTES_MAX: usize = 1_000;
 
 /// All histories, by a linearizable read.
 ///
@@ -26,4 +35,157 @@ pub async fn histories(replica: &Replica) -> Result<Vec<v1::AbandonedHistory>, R
     })?;
     replica.ensure_level(level::RECOVERY, "")?;
     Ok(zero.state().ledger().abandoned().cloned().collect())
+}
+
+/// The open histories, as far as this node has applied the log.
+pub fn unsalvaged(node: &Replica) -> Vec<v1::UnsalvagedHistory> {
+    let Ok(zero) = node.group_zero() else { return Vec::new() };
+    let ledger = zero.state().ledger();
+    let open = ledger.abandoned().filter(|history| history.state() == State::Open);
+    open.map(|history| v1::UnsalvagedHistory {
+        id: history.id.clone(),
+        description: describe_history(history),
+    })
+    .collect()
+}
+
+/// All histories with every end that this node has heard of, and the settings that lost changes are compared with.
+pub async fn show(node: &Replica) -> Result<v1::Recovery, Refusal> {
+    let unfenced = unfenced::nodes(node).into_iter().map(|id| node.name_of(id)).collect();
+    if node.group_zero()?.is_opened() {
+        ends::record_heard(node)
+            .await
+            .map_err(|refusal| Refusal::new(Reason::NoLeader, "", refusal.message))?;
+    }
+    let mut recovery = v1::Recovery { histories: histories(node).await?, unfenced, ..Default::default() };
+    if let Some(cluster) = node.group_zero()?.state().ledger().cluster() {
+        let Preference { first, avoided } = cluster.operations.preference.clone();
+        recovery.leader_preference = Some(v1::LeaderPreference { first, avoided });
+        recovery.level = cluster.level.into();
+        recovery.topology = cluster.topology.encode().into();
+    }
+    Ok(recovery)
+}
+
+/// Records the end of a directory that `tercet rejoin` sets aside, and returns its history.
+pub async fn record_end(
+    node: &Replica,
+    request: v1::RecordEndRequest,
+) -> Result<v1::AbandonedHistory, Refusal> {
+    histories(node).await?;
+    node.ensure_level(level::RECORDED_ENDS, "")?;
+    let owner = ends::record(node, &request.end.unwrap_or_default()).await?;
+    let zero = node.group_zero()?;
+    let history = owner.and_then(|owner| zero.state().ledger().abandoned().nth(owner).cloned());
+    history.ok_or_else(|| {
+        Refusal::new(Reason::RequestMalformed, "end", "the cluster tracks no history of its epoch")
+    })
+}
+
+/// Puts the name of the caller's certificate on all statements that the cluster has not recorded before.
+fn attribute(evidence: &mut v1::salvage_report::Evidence, history: &v1::AbandonedHistory, by: &str) {
+    let earlier =
+        history.salvage.iter().flat_map(|report| &report.evidence).flat_map(|evidence| &evidence.statements);
+    let authors = earlier.map(|statement| &statement.by).chain(history.ends.iter().map(|end| &end.stated_by));
+    let authors: Vec<&String> = authors.chain([&history.by]).filter(|name| !name.is_empty()).collect();
+    let stated =
+        evidence.ends.iter_mut().filter(|end| end.basis() == Basis::Stated).map(|end| &mut end.stated_by);
+    for name in stated.chain(evidence.statements.iter_mut().map(|statement| &mut statement.by)) {
+        if !authors.contains(&&*name) {
+            by.clone_into(name);
+        }
+    }
+}
+
+/// Records a report, and returns its history.
+pub async fn record_salvage(
+    node: &Replica,
+    by: &str,
+    request: v1::RecordSalvageRequest,
+) -> Result<v1::AbandonedHistory, Refusal> {
+    let mut report = request.report.unwrap_or_default();
+    if report.sources.is_empty() && report.gaps.is_empty() || report.encoded_len() > REPORT_BYTES_MAX {
+        let why = format!("it must name its sources, and have at most {REPORT_BYTES_MAX} bytes");
+        return Err(Refusal::new(Reason::RequestMalformed, "report", why));
+    }
+    report.left.iter().try_for_each(|left| check_reason(&left.reason))?;
+    let recovery = show(node).await?;
+    if recovery.histories.last().is_some_and(|newest| newest.id != request.newest_id) {
+        let why = "there has been another takeover or restore since the salvage began: run it again";
+        return Err(Refusal::new(Reason::TakeoverRefused, "newest_id", why));
+    }
+    // Older nodes would store the report without it.
+    report.evidence.take_if(|_| recovery.level < level::RECORDED_ENDS.into());
+    let history = recovery.histories.iter().find(|history| history.id == request.id);
+    if let Some((evidence, history)) = report.evidence.as_mut().zip(history).filter(|_| !by.is_empty()) {
+        attribute(evidence, history, by);
+    }
+    let is_fenced =
+        recovery.unfenced.is_empty() || history.is_some_and(|history| history.state() == State::Salvaged);
+    let is_complete = report.gaps.is_empty() && report.pending == 0 && report.first_pending.is_empty();
+    let state = if is_complete && is_fenced { State::Salvaged } else { State::Open };
+    let change = v1::AbandonedHistory { id: request.id, salvage: Some(report), ..Default::default() };
+    record(node, by, state, change).await
+}
+
+/// Closes a history although entries may be missing.
+pub async fn write_off(
+    node: &Replica,
+    by: &str,
+    v1::WriteOffHistoryRequest { id, reason, force }: v1::WriteOffHistoryRequest,
+) -> Result<v1::AbandonedHistory, Refusal> {
+    check_reason(&reason)?;
+    let v1::Recovery { histories, unfenced, .. } = show(node).await?;
+    let open = histories.iter().find(|history| history.id == id && history.state() == State::Open);
+    let pending = open.and_then(|history| history.salvage.as_ref()).map_or(0, |report| report.pending);
+    if pending > 0 && !force {
+        let why = format!(
+            "the last salvage has left {pending} of its entries undecided. Decide them first, or use --force if their sources are gone"
+        );
+        return Err(Refusal::new(Reason::TakeoverRefused, "", why));
+    }
+    if !unfenced.is_empty() {
+        let why = format!(
+            "{} may still acknowledge entries. Start them so that they are fenced, or run `tercet takeover --destroyed NODE`",
+            unfenced.join(", ")
+        );
+        return Err(Refusal::new(Reason::TakeoverRefused, "", why));
+    }
+    record(node, by, State::WrittenOff, v1::AbandonedHistory { id, reason, ..Default::default() }).await
+}
+
+fn check_reason(reason: &str) -> Result<(), Refusal> {
+    if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX {
+        let why = format!("give a reason of 1 to {REASON_BYTES_MAX} bytes");
+        return Err(Refusal::new(Reason::RequestMalformed, "reason", why));
+    }
+    Ok(())
+}
+
+/// Returns the history as it is afterwards.
+async fn record(
+    node: &Replica,
+    by: &str,
+    state: State,
+    change: v1::AbandonedHistory,
+) -> Result<v1::AbandonedHistory, Refusal> {
+    let zero = node.group_zero()?;
+    let change = v1::AbandonedHistory { by: by.to_owned(), state: state.into(), ..change };
+    let find = || {
+        let found = zero.state().ledger().abandoned().find(|history| history.id == change.id).cloned();
+        let why = "there is no such history; `tercet recovery status` lists them";
+        found.ok_or_else(|| Refusal::new(Reason::RequestMalformed, "id", why))
+    };
+    let before = find()?;
+    zero.carry_out(&Command::RecordHistory(change.encode_to_vec())).await?;
+    let after = find()?;
+    if after.state != before.state {
+        let (kind, how) = match after.state() {
+            State::Open => ("history_opened", "open again"),
+            State::Salvaged => ("history_closed", "salvaged"),
+            State::WrittenOff => ("history_closed", "written off"),
+        };
+        node.event(0, kind, format!("{}, is {how}", describe_history(&after)));
+    }
+    Ok(after)
 }

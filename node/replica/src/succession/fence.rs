@@ -15,7 +15,7 @@ use std::time::Duration;
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
-use super::{complete_answer, greet_all, greet_own, logs, unfenced};
+use super::{complete_answer, ends, greet_all, greet_own, logs, unfenced};
 use crate::epoch::{Epoch, Record, Relation, Standing, State};
 use crate::ledger::{Command, PreparedCommand};
 use crate::raft::group::Group;
@@ -65,6 +65,7 @@ fn hear_of(node: &Replica, record: Record) {
 
 /// Removes the answers of other epochs. An answer from a later epoch fences this node.
 pub async fn keep_own(node: &Replica, answers: &mut BTreeMap<u64, v1::HelloResponse>) {
+    answers.iter().for_each(|(id, answer)| ends::hear(node, *id, answer.end.as_ref()));
     unfenced::on_answers(node, answers);
     let later = newest(answers.values().filter_map(|answer| news(node, &answer.takeover)));
     let passed_on = newest(answers.values().filter_map(|answer| news(node, &answer.fenced_by)));
@@ -84,6 +85,7 @@ pub async fn keep_own(node: &Replica, answers: &mut BTreeMap<u64, v1::HelloRespo
 /// Answers a greeting from another epoch with this node's takeover record. None: the greeting is from this epoch.
 #[must_use]
 pub fn tell_other_epoch(node: &Replica, request: &v1::HelloRequest) -> Option<v1::HelloResponse> {
+    ends::hear(node, request.header.as_ref()?.from_node, request.end.as_ref());
     let told = tell_denied(node, request)?;
     if let Some(record) = news(node, &request.takeover) {
         hear_of(node, record);
@@ -122,6 +124,7 @@ pub async fn announce(node: Arc<Replica>) {
     let regularly = async {
         loop {
             if node.epochs.state().standing == Standing::Fenced {
+                ends::find_own(&node).await;
                 drop(greet_own(&node).await);
                 tokio::time::sleep(FENCED_PAUSE).await;
             } else {
@@ -131,7 +134,7 @@ pub async fn announce(node: Arc<Replica>) {
             }
         }
     };
-    futures::future::join(on_message, regularly).await;
+    futures::future::join3(on_message, regularly, ends::keep_recording(&node)).await;
 }
 
 /// Processes what other nodes report about later epochs.

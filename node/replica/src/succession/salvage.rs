@@ -8,6 +8,7 @@
 //! Where no disk has a record, the replay continues from a checkpoint behind it. Without one, the log has a *gap*.
 //!
 //! `entries` lists what was found, `evidence` decides what can have been acknowledged, and `coverage` whether the disks hold all of that.
+//! `commands` says what becomes of lost commands other than appends.
 //!
 //! Invariants: no disk is changed; every entry behind the position is given once; sequence numbers and hashes are stated only if
 //! nothing before them is missing; the entries of a request with net limits are given together, even one that another request had, too.
@@ -29,12 +30,17 @@ use crate::placement::{Class, Placed, Voter, Watermarks};
 use crate::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership};
 use crate::raft::electorate;
 
+#[doc(hidden)]
+pub mod commands;
 mod coverage;
 mod entries;
 mod evidence;
 mod note;
 mod old_log;
 
+use self::commands::{Remedy, remedy};
+#[doc(hidden)]
+pub use self::coverage::Held;
 pub use self::entries::Found;
 use self::entries::Request;
 pub use self::evidence::Evidence;
@@ -175,7 +181,10 @@ pub struct History<'a> {
     /// The first entry that no disk holds and no checkpoint covers.
     gap: Option<u64>,
     placed: Placed,
+    /// How far entries can have been acknowledged.
     possible: Watermarks,
+    /// The same, if every survivor took over from its newest directory.
+    likely: Watermarks,
     holders: Holders,
     /// The journals with the seqs of their entries behind the position.
     journals: Vec<(Arc<str>, RangeInclusive<u64>)>,
@@ -206,6 +215,7 @@ impl<'a> History<'a> {
             gap: None,
             placed: Placed::default(),
             possible: Watermarks::default(),
+            likely: Watermarks::default(),
             holders: Holders::default(),
             journals: Vec::new(),
             outside: Vec::new(),
@@ -369,16 +379,7 @@ impl<'a> History<'a> {
     }
 
     fn note(&mut self, index: u64, command: Command) {
-        let is_listed = matches!(
-            &command,
-            Command::CreateJournal(_)
-                | Command::CreateJournalWithPlainNames(_)
-                | Command::SetTopology { .. }
-                | Command::ReviseTopology { .. }
-                | Command::SetPolicy { .. }
-                | Command::RaiseLevel { .. }
-        );
-        if is_listed {
+        if matches!(remedy(&command), Remedy::Repeat | Remedy::Decide(_)) {
             self.notes.push(Note::Command { group: self.log.group, index, command });
         }
     }
@@ -460,13 +461,9 @@ impl<'a> History<'a> {
     fn judge(&mut self, record: &Record, places: &[Voter], bound: &BTreeMap<u64, u64>) {
         self.holders.places = places.to_vec();
         self.bound = bound.clone();
-        self.holders.held = self.log.held(record, self.start, bound);
         self.holders.was_alone = self.ledger.epochs().next().is_some();
-        // A membership may be in the gap.
-        self.possible = match self.gap {
-            Some(_) => Watermarks { city: u64::MAX, geo: u64::MAX },
-            None => self.holders.possible(),
-        };
+        let held = self.log.held(record, self.start, bound);
+        self.judge_by(&held, &held);
     }
 
     /// The minor-unit digits of a currency in a journal.

@@ -18,19 +18,6 @@ use crate::replica::{Replica, geo_policy};
 /// after that site holds the policy.
 const REMOTE_PATIENCE: Duration = Duration::from_secs(2);
 
-fn to_wire(policy: &Policy) -> v1::GeoPolicy {
-    let amounts = policy.budget.amounts.iter().map(|(currency, most)| {
-        (String::from_utf8_lossy(currency).into_owned(), u64::try_from(*most).unwrap_or(u64::MAX))
-    });
-    v1::GeoPolicy {
-        geo_regime: policy.as_str().into(),
-        degrade_after_ms: policy.degrade_after_ms,
-        budget_entries: policy.budget.entries,
-        budget_seconds: policy.budget.seconds,
-        budget_amounts: amounts.collect(),
-    }
-}
-
 /// The group's policy that this node has applied.
 #[must_use]
 pub fn show(group: &Group) -> v1::GroupPolicy {
@@ -38,9 +25,9 @@ pub fn show(group: &Group) -> v1::GroupPolicy {
     let policies = ledger.policies();
     v1::GroupPolicy {
         group: group.id(),
-        in_force: Some(to_wire(&group.gate().policy())),
+        in_force: Some(group.gate().policy().to_proto()),
         since_index: policies.in_force().map_or(0, |ruling| ruling.index),
-        next: policies.next().map(|ruling| to_wire(&ruling.policy)),
+        next: policies.next().map(|ruling| ruling.policy.to_proto()),
     }
 }
 

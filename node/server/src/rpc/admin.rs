@@ -4,6 +4,7 @@
 //! forwarded to it, at most one hop, whichever node is asked.
 
 mod members;
+mod recovery;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -28,7 +29,7 @@ use tonic::{Request, Response, Status};
 use super::bodies::Visitor;
 use super::dialled::Dialled;
 use super::{answer, approve, asker_of, backup, caller_of, refuse};
-use crate::controller::{access, drills, level, operation, policy, recovery, topology as cluster_topology};
+use crate::controller::{access, drills, level, operation, policy, topology as cluster_topology};
 use crate::node::Node;
 use crate::raft::group::Group;
 use crate::replica::leadership;
@@ -274,57 +275,6 @@ impl AdminService {
             tokio::task::spawn_blocking(move || takeover::certificate(&node, request.into_inner().epoch));
         let certified = certified.await.map_err(|error| unanswered(&error.to_string())).map_err(refuse)?;
         certified.map(Response::new).map_err(refuse)
-    }
-
-    pub(super) async fn get_recovery(
-        &self,
-        request: Request<v1::GetRecoveryRequest>,
-    ) -> Result<Response<v1::Recovery>, Status> {
-        let caller = caller_of(&self.node, &request, self.from_peers)?;
-        let (request, zero) = (request.into_inner(), self.node.group_zero().map_err(refuse)?);
-        if !zero.is_leader() {
-            let send =
-                |mut leader: AdminClient<Channel>, request| async move { leader.get_recovery(request).await };
-            return self.at_leader(&zero, caller, request, send).await;
-        }
-        recovery::show(&self.node).await.map(Response::new).map_err(refuse)
-    }
-
-    pub(super) async fn record_salvage(
-        &self,
-        request: Request<v1::RecordSalvageRequest>,
-    ) -> Result<Response<v1::AbandonedHistory>, Status> {
-        if !self.from_peers {
-            let connection = Visitor::of(&request).cloned();
-            super::guard::ensure_clears_all(&self.node, connection.as_deref()).map_err(refuse)?;
-        }
-        let caller = caller_of(&self.node, &request, self.from_peers)?;
-        let (request, zero) = (request.into_inner(), self.node.group_zero().map_err(refuse)?);
-        if !zero.is_leader() {
-            let send = |mut leader: AdminClient<Channel>, request| async move {
-                leader.record_salvage(request).await
-            };
-            return self.at_leader(&zero, caller, request, send).await;
-        }
-        recovery::record_salvage(&self.node, caller.author(), request)
-            .await
-            .map(Response::new)
-            .map_err(refuse)
-    }
-
-    pub(super) async fn write_off_history(
-        &self,
-        request: Request<v1::WriteOffHistoryRequest>,
-    ) -> Result<Response<v1::AbandonedHistory>, Status> {
-        let caller = caller_of(&self.node, &request, self.from_peers)?;
-        let (request, zero) = (request.into_inner(), self.node.group_zero().map_err(refuse)?);
-        if !zero.is_leader() {
-            let send = |mut leader: AdminClient<Channel>, request| async move {
-                leader.write_off_history(request).await
-            };
-            return self.at_leader(&zero, caller, request, send).await;
-        }
-        recovery::write_off(&self.node, caller.author(), request).await.map(Response::new).map_err(refuse)
     }
 
     pub(super) async fn abort_takeover(

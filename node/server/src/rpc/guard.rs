@@ -54,7 +54,7 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
             "tercet.v1.Admin",
             "TransferLeader" | "SetOperation" | "ChangeMember" | "ApplyTopology" | "RaiseLevel" | "SetPolicy"
             | "Takeover" | "AbortTakeover" | "InjectFault" | "HealFaults" | "RecordDrill"
-            | "ReloadCertificates" | "CutArchive" | "WriteOffHistory",
+            | "ReloadCertificates" | "CutArchive" | "WriteOffHistory" | "RecordEnd",
         ) => Act::Operate,
         // See `ensure_clears_all`.
         ("tercet.v1.Admin", "RecordSalvage") => Act::Clear,

@@ -576,6 +576,13 @@ impl v1::admin_server::Admin for Node {
         Err(Status::unimplemented("not used here"))
     }
 
+    async fn record_end(
+        &self,
+        _: Request<v1::RecordEndRequest>,
+    ) -> Result<Response<v1::AbandonedHistory>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
     async fn record_salvage(
         &self,
         _: Request<v1::RecordSalvageRequest>,

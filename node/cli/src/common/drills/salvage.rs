@@ -118,6 +118,9 @@ fn summarise(history: &v1::AbandonedHistory, is_own: bool) -> Salvage {
                     left.reason
                 )
             });
+            let evidence = history.salvage.as_ref().and_then(|report| report.evidence.as_ref());
+            let is_proven = evidence.is_some_and(|evidence| evidence.statements.is_empty());
+            let closed = if is_proven { closed } else { format!("{closed}, as stated and not proven") };
             (State::Salvaged, std::iter::once(closed).chain(left).collect::<Vec<_>>().join("; "))
         }
     };

@@ -3,21 +3,22 @@
 //! Invariant: a write-off is offered only when every source at hand has been salvaged and no entry is undecided, and then only as the
 //! alternative to finding more sources.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
-use tercet_recovery::abandoned::{Abandoned, owner_of, source_name};
-use tercet_recovery::guide::histories::{AtHand, Next, next};
-use tercet_replica::identity::Resting;
+use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, source_name};
+use tercet_recovery::guide::histories::{Next, is_challenged, next};
 
 use super::service::data_dir;
 use super::step::{Shell, Stage, Step, word};
 use crate::common::key_args::KeyArgs;
-use crate::common::output::{counted, utc};
+use crate::common::output::{counted, printable, utc, warn};
 use crate::common::views::NodeView;
-use crate::recovery::abandoned::{data_dirs_in, findings};
+use crate::recovery::abandoned::{author, data_dirs_in, findings, statements};
+use crate::recovery::ends;
 
 /// What the operator has for a salvage.
 pub(super) struct Sources<'a> {
@@ -44,34 +45,50 @@ impl Sources<'_> {
         dirs.any(|dir| dir.join("KEY").exists())
     }
 
-    /// The old directories in the folders: each with its folder.
-    fn directories(&self, all: &[Abandoned]) -> Vec<(&PathBuf, AtHand)> {
-        let mut found = Vec::new();
+    /// Reads where the sources end. Also returns the folders that have any.
+    async fn look(&self, all: &[Abandoned]) -> (Vec<&PathBuf>, Vec<AtHand>) {
+        let mut folders = Vec::new();
+        let mut at_hand = Vec::new();
         for folder in self.folders {
-            let itself = folder.join("NODE").exists().then(|| folder.clone());
-            for node in
-                data_dirs_in(folder).into_iter().chain(itself).filter_map(|dir| Resting::find(&dir).ok())
-            {
-                let owner = owner_of(all, &node.cluster_id, node.epoch.epoch);
-                found.extend(owner.map(|owner| {
-                    (folder, AtHand { owner, name: source_name(&node.node, node.epoch.epoch) })
-                }));
+            let found = ends::directories_in(folder, all, &|_| true);
+            folders.extend((!found.is_empty()).then_some(folder));
+            at_hand.extend(found.into_iter().map(|(_, found)| found));
+        }
+        // An open history has the backup read in any case, until its report names it.
+        let is_compared = |owner: usize| {
+            all[owner].is_tracked && (!all[owner].is_open() || all[owner].has_read_by_name(BACKUP))
+        };
+        if !self.from.is_empty() && (0..all.len()).any(is_compared) {
+            match ends::backed_up(self.from, &self.keys.load(), all, &is_compared).await {
+                Ok(epochs) => at_hand.extend(epochs.into_iter().map(|epoch| epoch.found)),
+                Err(failure) => {
+                    warn(&format!("the backup is not compared with what was salvaged: {failure}"))
+                }
             }
         }
-        found
+        (folders, at_hand)
     }
 }
 
-/// None: no history is open.
-pub(super) fn salvage(
+/// None: no history needs anything.
+pub(super) async fn salvage(
     all: &[Abandoned],
     sources: &Sources<'_>,
     views: &[NodeView],
     shell: &Shell,
 ) -> Option<Stage> {
-    let (mut folders, at_hand): (Vec<_>, Vec<_>) = sources.directories(all).into_iter().unzip();
-    folders.dedup();
-    let next = next(all, &at_hand, !sources.from.is_empty())?;
+    let (folders, at_hand) = sources.look(all).await;
+    let unseen =
+        at_hand.iter().filter(|source| is_challenged(all, source)).map(|source| source_name(&source.end));
+    let unseen = unseen.collect::<Vec<_>>().join(", ");
+    let Some(next) = next(all, &at_hand, !sources.from.is_empty()) else {
+        if !unseen.is_empty() {
+            warn(&printable(&format!(
+                "the verdict does not cover {unseen}. `tercet salvage --book` books what they hold, but the cluster records that only from level 5 on"
+            )));
+        }
+        return None;
+    };
     let (from, keys) = sources.backup_flags();
     let keys = if keys.is_empty() && sources.has_encrypted_directory() { " --key-file FILE" } else { &keys };
     let given =
@@ -117,13 +134,11 @@ pub(super) fn salvage(
             ("gather", vec![step])
         }
     };
-    let count =
-        counted(all.iter().filter(|history| history.is_open()).count() as u64, "history is", "histories are");
-    Some(Stage {
-        name,
-        summary: format!("{count} not salvaged, so acknowledged payments may be missing"),
-        steps,
-    })
+    let cause = match all.iter().filter(|history| history.is_open()).count() as u64 {
+        0 => format!("no salvage has read {unseen} to the end"),
+        open => format!("{} not salvaged", counted(open, "history is", "histories are")),
+    };
+    Some(Stage { name, summary: format!("{cause}, so acknowledged payments may be missing"), steps })
 }
 
 /// The step that copies the old directories, with the write-off as its alternative.
@@ -170,7 +185,7 @@ fn decisions(
     let entry = word(&first.entry);
     let leave = vec![
         Step::run(
-            "Or leave that entry as it is, with your reason:",
+            "Or leave it as it is, with your reason:",
             salvage(&format!(" --leave={entry} --reason WHY")),
         )
         .decision(),
@@ -199,7 +214,17 @@ fn decisions(
 }
 
 /// What can be said when nothing is left to do.
-pub(super) fn conclusion(all: &[Abandoned]) -> &'static str {
+pub(super) fn conclusion(all: &[Abandoned]) -> String {
+    let statements: Vec<_> = all.iter().flat_map(Abandoned::statements).collect();
+    let authors = Vec::from_iter(statements.iter().map(author).collect::<BTreeSet<_>>());
+    if authors.is_empty() {
+        outcome(all).to_owned()
+    } else {
+        format!("{}, according to {}", outcome(all), authors.join(" and "))
+    }
+}
+
+fn outcome(all: &[Abandoned]) -> &'static str {
     let has_left =
         |history: &Abandoned| history.stored.salvage.as_ref().is_some_and(|report| !report.left.is_empty());
     if all.is_empty() {
@@ -231,12 +256,21 @@ pub(super) fn to_json(history: &Abandoned) -> Value {
         let left = report.left.iter().map(|left| json!({ "entries": left.entries, "reason": left.reason }));
         json!({
             "sources": report.sources, "gaps": report.gaps, "unconfirmed": report.unconfirmed, "present": report.present,
+            "incomplete": report.evidence.iter().flat_map(|evidence| &evidence.incomplete).collect::<Vec<_>>(),
             "pending": report.pending, "first_pending": undecided.collect::<Vec<_>>(), "left": left.collect::<Vec<_>>(),
         })
     });
+    let statements: Vec<_> =
+        history.statements().iter().map(|one| json!({ "what": one.what, "by": one.by })).collect();
+    let end = |end: &v1::OldEnd| {
+        let indexes: Vec<u64> = end.groups.iter().map(|last| last.index).collect();
+        let [basis, state] = [end.basis().as_str_name(), end.state().as_str_name()].map(str::to_lowercase);
+        json!({ "node": end.node, "epoch": end.epoch, "last_indexes": indexes, "basis": basis, "state": state })
+    };
     json!({
         "id": id, "description": history.describe(), "cause": if history.takeover().is_some() { "takeover" } else { "restore" },
         "state": state_of(history), "by": by, "at": (*at_us > 0).then(|| utc(*at_us)), "reason": reason, "salvage": salvage,
+        "proven": history.is_proven(), "statements": statements, "ends": history.stored.ends.iter().map(end).collect::<Vec<_>>(),
     })
 }
 
@@ -270,5 +304,12 @@ pub(super) fn to_lines(history: &Abandoned) -> Vec<String> {
         );
         lines.extend(findings(report).map(|finding| format!("  {finding}")));
     }
+    let open =
+        history.stored.ends.iter().filter(|end| history.is_open() && end.state() == v1::old_end::State::Open);
+    let open = Vec::from_iter(open.map(source_name).collect::<BTreeSet<_>>());
+    lines.extend(
+        (!open.is_empty()).then(|| format!("  not salvaged up to their known ends: {}", open.join(", "))),
+    );
+    lines.extend(statements(history).map(|statement| format!("  {statement}")));
     lines
 }

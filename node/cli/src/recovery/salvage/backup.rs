@@ -7,12 +7,12 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
-use tercet_backup::{BackupError, ClusterId, EpochName, Point, Repository, Settings, Store};
+use tercet_backup::{BackupError, ClusterId, Point, Repository};
 use tercet_ledger::ledger::Ledger;
 use tercet_recovery::abandoned::BACKUP;
-use tercet_recovery::salvage::Gap;
+use tercet_recovery::salvage::{Gap, Origin, Source};
 use tercet_replica::succession::salvage::OldLog;
-use tercet_storage::cipher::{self, Key, WrappingKeys};
+use tercet_storage::cipher::{self, Key};
 use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::folder::DirFolder;
 use tercet_storage::{ClosedLog, LogOptions, LogRecord, SegmentLog};
@@ -21,6 +21,7 @@ use crate::common::borrower::Borrower;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, notice, printable};
 use crate::common::scratch::{Scratch, ScratchDir};
+use crate::recovery::ends::BackedUp;
 
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -36,7 +37,6 @@ pub(super) fn is_backup(path: &Path) -> bool {
 pub(super) struct Copied {
     repository: Repository,
     point: Point,
-    pub(super) gaps: Vec<Gap>,
     /// It must outlive the log.
     _dir: ScratchDir,
 }
@@ -63,21 +63,6 @@ impl Copied {
 
 fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::failed(format!("the copy of the backup (see --scratch): {error}"))
-}
-
-/// The epoch's newest point, or one that is rebuilt if the objects reach further: the city may have fallen within a round.
-fn last_point(repository: &Repository, epoch: EpochName) -> Result<Point, Failure> {
-    let Some(mut point) = repository.newest_good_point(epoch)?.0 else {
-        return Ok(repository.rebuild_point(epoch)?);
-    };
-    if repository.records_beyond(&point)? > 0 {
-        for (own, rebuilt) in point.groups.iter_mut().zip(repository.rebuild_point(epoch)?.groups) {
-            if rebuilt.last.index > own.last.index {
-                *own = rebuilt;
-            }
-        }
-    }
-    Ok(point)
 }
 
 fn append(log: &SegmentLog, group: u32, records: Vec<LogRecord>) -> Result<(), Failure> {
@@ -143,32 +128,11 @@ fn fill(log: &SegmentLog, repository: &Repository, point: &Point) -> Result<(u64
     Ok((copied, gaps))
 }
 
-/// Opens the stores that hold a backup of this cluster as one. None: no store does. It blocks.
-///
-/// # Errors
-/// A store holds no backup at all, or no key opens the cluster's.
-pub(super) fn open(
-    urls: &[String],
-    keys: &WrappingKeys,
-    cluster: ClusterId,
-) -> Result<Option<Repository>, Failure> {
-    let mut stores = Vec::new();
-    for url in urls {
-        let store = Store::open(url, &Settings::default())?;
-        // Credentials need not allow this listing.
-        let clusters = store.clusters().unwrap_or_default();
-        stores.extend((clusters.is_empty() || clusters.contains(&cluster)).then_some(store));
-    }
-    Ok((!stores.is_empty()).then(|| Repository::combine(&stores, cluster, keys)).transpose()?)
-}
-
 /// Copies one epoch. `read` are the directories in which the scratch directory must not lie. It blocks.
 pub(super) fn copy(
-    repository: Repository,
-    epoch: EpochName,
+    BackedUp { repository, point, found }: BackedUp,
     (scratch, read): (Option<&Path>, &[PathBuf]),
-) -> Result<(Copied, OldLog), Failure> {
-    let point = last_point(&repository, epoch)?;
+) -> Result<(Copied, Source), Failure> {
     let (dir, key) = (ScratchDir::new(scratch, read)?, Key::generate().map_err(failed)?);
     let path = dir.path.join("log");
     let disk = open_directory(&path, DiskChoice::Portable).map_err(failed)?;
@@ -186,8 +150,9 @@ pub(super) fn copy(
         "the backup of cluster {}: {} of epoch {}; what was acknowledged after its last round is only on the old disks",
         repository.cluster(),
         counted(records, "record", "records"),
-        epoch.number
+        found.end.epoch
     ));
     let log = OldLog { node_id: 0, name: BACKUP.into(), incarnation: 0, log };
-    Ok((Copied { repository, point, gaps, _dir: dir }, log))
+    let source = Source { owner: found.owner, end: found.end, log, origin: Origin::Backup(gaps) };
+    Ok((Copied { repository, point, _dir: dir }, source))
 }

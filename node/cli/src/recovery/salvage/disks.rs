@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tercet_ledger::ledger::Ledger;
+use tercet_ledger::old_ends::source_name;
 use tercet_storage::archive::Archive;
 use tercet_storage::cipher::{self, Key, WrappingKeys};
 use tercet_storage::folder::DirFolder;
@@ -16,12 +17,14 @@ use tercet_storage::{ClosedLog, LogError};
 use crate::common::exit::Failure;
 use crate::common::output::{counted, hex, notice};
 use crate::recovery::abandoned::data_dirs_in;
-use tercet_recovery::abandoned::{Abandoned, UNREADABLE, owner_of, source_name};
+use crate::recovery::ends::is_whole;
+use tercet_recovery::abandoned::{Abandoned, UNREADABLE, owner_of};
 use tercet_recovery::salvage::{Directory, Origin, Resumed, Source};
 use tercet_replica::identity::format::{self, FormatError};
 use tercet_replica::identity::{IdentityError, Resting, key};
 use tercet_replica::keys::{SledKeys, copy_index};
 use tercet_replica::replica::copy::READY;
+use tercet_replica::succession::ends::of_old_log;
 use tercet_replica::succession::salvage::OldLog;
 
 /// So many damaged units of a disk are named.
@@ -38,19 +41,20 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn name(&self) -> String {
-        source_name(&self.node.node, self.node.epoch.epoch)
+        source_name(&self.node.node, self.node.epoch.epoch.number)
     }
 
     /// The directory as salvage sees it.
-    pub(super) fn source(&self, log: OldLog) -> Source {
+    pub(super) fn source(&self, log: OldLog, cluster_id: [u8; 16]) -> Source {
         let state = self.node.epoch.clone();
         let suffix = format!(".epoch-{}", state.epoch.number);
         let is_set_aside = self.path.file_name().is_some_and(|name| name.to_string_lossy().contains(&suffix));
+        let is_whole = is_whole(&self.path, &self.node, &log);
         Source {
             owner: self.owner,
-            epoch: state.epoch,
+            end: of_old_log(&log, cluster_id, state.epoch),
             log,
-            origin: Origin::Directory(Directory { state, is_set_aside }),
+            origin: Origin::Directory(Directory { state, is_set_aside, is_whole }),
         }
     }
 
@@ -167,7 +171,7 @@ pub(super) fn unreadable(dirs: &[PathBuf], all: &[Abandoned]) -> Vec<(usize, Str
     let nodes = dirs.iter().filter_map(|dir| Resting::find(dir).ok());
     nodes
         .filter_map(|node| {
-            Some((belongs(&node, all).ok()?, source_name(&node.node, node.epoch.epoch) + UNREADABLE))
+            Some((belongs(&node, all).ok()?, source_name(&node.node, node.epoch.epoch.number) + UNREADABLE))
         })
         .collect()
 }

@@ -1,19 +1,21 @@
 //! Prints what a salvage finds and does: entries to standard output, and everything else to standard error.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde_json::json;
 use tercet_proto::v1;
 use tercet_recovery::abandoned::Abandoned;
 use tercet_recovery::error::Error;
-use tercet_recovery::salvage::{Event, Output, Repeat, Replayed, Tally};
+use tercet_recovery::salvage::{Event, Output, Repeat, Replayed, Tally, access_file};
+use tercet_replica::succession::salvage::commands::Setting;
 
 use super::differences::Differences;
 use super::disks::tell_damaged_units;
 use super::summary::{self, Digits, Kind, Sum};
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{Lines, even_unread, notice, printable, warn};
-use crate::recovery::abandoned::findings;
+use crate::recovery::abandoned::{describe_incomplete, findings, statements};
 
 pub(super) struct Printer {
     as_json: bool,
@@ -81,6 +83,12 @@ impl Output for Printer {
                     .add(entry);
                 self.lines.line(text).map_err(Error::other)?;
             }
+            Event::Incomplete(sources) => warn(&printable(&describe_incomplete(sources))),
+            Event::LostChange(change) => {
+                if let Setting::Access(toml) = change.setting {
+                    save_access(toml);
+                }
+            }
             Event::Booked(tally) => {
                 tally
                     .created
@@ -101,6 +109,17 @@ impl Output for Printer {
     }
 }
 
+/// Saves a lost access table in the working directory, or else prints it. A file that exists may have been edited, and stays.
+fn save_access(toml: &str) {
+    let file = access_file(toml);
+    if !Path::new(&file).exists()
+        && let Err(error) = tercet_base::durable::write(Path::new(&file), toml.as_bytes())
+    {
+        warn(&format!("{file} cannot be written: {error}. The lost access table follows"));
+        toml.lines().for_each(|line| notice(&printable(line)));
+    }
+}
+
 fn tell_verdict(
     history: &Abandoned,
     report: &v1::SalvageReport,
@@ -112,7 +131,7 @@ fn tell_verdict(
     if as_json {
         let summary = json!({
             "history": history.stored.id, "finished": is_done, "booked": booked, "present": present, "left": left, "pending": pending,
-            "gaps": report.gaps,
+            "gaps": report.gaps, "proven": is_done && history.is_proven(),
         });
         return notice(&summary.to_string());
     }
@@ -122,5 +141,7 @@ fn tell_verdict(
         "{}: {verdict}\n  {booked} booked now, {before} there already, {left} left out, {pending} to decide",
         history.describe()
     ));
-    findings(report).for_each(|finding| notice(&format!("  {}", printable(&finding))));
+    findings(report)
+        .chain(statements(history))
+        .for_each(|finding| notice(&format!("  {}", printable(&finding))));
 }

@@ -165,8 +165,8 @@ impl Judge {
     ) -> Verdict {
         let entry = &old.entry;
         if matches!(entry.body, Some(Body::Settlement(_) | Body::DaySeal(_))) {
-            let why = "its session holds new payments, so the instructions differ from those that were sent. Have the difference transferred";
-            return Verdict { why: holders.has_new_payments.then(|| why.to_owned()), ..verdict };
+            let why = "its session holds other payments now, so the instructions differ from those that were sent. Have the difference transferred";
+            return Verdict { why: holders.has_other_positions.then(|| why.to_owned()), ..verdict };
         }
         if holders.is_unreadable {
             return Verdict::doubt(

@@ -65,6 +65,7 @@ fn old(stored: &v1::StoredEntry) -> Old {
         then: outcome_of(stored).result,
         request: None,
         is_behind_gap: false,
+        is_unlikely: false,
     }
 }
 

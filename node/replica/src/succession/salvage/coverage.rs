@@ -2,13 +2,24 @@
 //!
 //! Every receipt rests on a majority of the voters. So nothing can be missing if the voters whose logs are unknown are no majority.
 //!
-//! Invariant: a log is known only if a takeover carried it on, or its end is intact in the directory that its node used last.
+//! Invariant: a log is known only if a takeover carried it on, or the end of the directory that its node used last is known.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::{History, OldLog};
+use tercet_ledger::old_ends::End as _;
+use tercet_proto::v1::OldEnd;
+use tercet_storage::LogPoint;
+use tercet_storage::mutants::Mutant;
+
+use super::History;
+use super::evidence::Holders;
 use crate::epoch::Record;
+use crate::ledger::Ledger;
+use crate::placement::{Class, Watermarks};
+
+/// By voter: the index through which it can have held a log. A voter that is absent may have held everything.
+pub type Held = BTreeMap<u64, u64>;
 
 /// The voters that can have acknowledged entries without any of the `known` ones. While the voters change, each half needs a majority.
 fn unread_majority(halves: &[BTreeSet<u64>], known: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
@@ -41,23 +52,84 @@ impl History<'_> {
         behind.filter(|lost| !lost.is_empty())
     }
 
-    /// The voters whose disks may hold further acknowledged entries. Empty: nobody knows who the voters were. None: no entry can be
-    /// missing. `is_final` says whether a disk's node can never add to it. `began` is the takeover that began the disks' epoch.
+    /// The old ledger at the end of the log.
+    #[must_use]
+    pub const fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// The index of the last record that the new history shares.
+    #[must_use]
+    pub const fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// The last record of the log.
+    #[must_use]
+    pub const fn last(&self) -> LogPoint {
+        self.log.last
+    }
+
+    fn was_used_last(&self, end: &OldEnd) -> bool {
+        self.bound.get(&end.node_id) == Some(&end.incarnation) || Mutant::FormerDirectoryCounts.is_planted()
+    }
+
+    /// How far the nodes can have held this log, if their own logs have these ends.
+    #[must_use]
+    pub fn held_by(&self, ends: &[&OldEnd]) -> Held {
+        let group = self.log.group;
+        let through = |end: &&OldEnd| {
+            let last = end.point(group);
+            match self
+                .log
+                .disks
+                .iter()
+                .find(|(disk, _)| disk.node_id == end.node_id && disk.last(group) == Some(last))
+            {
+                Some((disk, _)) if disk.may_lack_entries(group) => None,
+                Some((_, same)) => Some((end.node_id, *same)),
+                None => Some((end.node_id, last.index)),
+            }
+        };
+        ends.iter().filter(|end| self.was_used_last(end)).filter_map(through).collect()
+    }
+
+    fn possible_with(&self, held: &Held) -> Watermarks {
+        match self.gap {
+            // A membership may be in the gap.
+            Some(_) => Watermarks { city: u64::MAX, geo: u64::MAX },
+            None => Holders { held: held.clone(), ..self.holders.clone() }.possible(),
+        }
+    }
+
+    /// Whether a leader has acknowledged more than the voters can have held. Then some of them were put back to an earlier state.
+    #[must_use]
+    pub fn contradicts(&self, held: &Held) -> bool {
+        let possible = self.possible_with(held);
+        [Class::City, Class::Geo]
+            .into_iter()
+            .any(|class| self.placed.shown.of(class) > possible.of(class).max(self.position))
+    }
+
+    /// Decides what can have been acknowledged, by what the voters have `certainly` and `probably` held at most.
+    pub fn judge_by(&mut self, certainly: &Held, probably: &Held) {
+        self.possible = self.possible_with(certainly);
+        self.likely = self.possible_with(probably);
+    }
+
+    /// The voters that may have acknowledged entries beyond these final `ends`, and without the `survivors`. Empty: nobody knows who the
+    /// voters were. None: no entry can be missing. `began` is the takeover that began the disks' epoch.
+    #[must_use]
     pub fn unread_voters(
         &self,
-        record: &Record,
         began: Option<&Record>,
-        is_final: &dyn Fn(&OldLog) -> bool,
+        ends: &[&OldEnd],
+        survivors: &BTreeSet<u64>,
     ) -> Option<BTreeSet<u64>> {
         let group = self.log.group;
         let disks = || self.log.disks.iter().map(|(disk, _)| *disk);
-        let is_known = |disk: &&OldLog| {
-            let is_intact = !disk.log.may_lack_entries(group) && !disk.has_unfinished_copy();
-            is_intact && is_final(disk) && self.bound.get(&disk.node_id) == Some(&disk.incarnation)
-        };
-        let is_cut = record.losses.iter().any(|loss| loss.group == group);
-        let survivors = record.survivors.iter().filter(|_| !is_cut).map(|survivor| survivor.node);
-        let known = disks().filter(is_known).map(|disk| disk.node_id).chain(survivors).collect();
+        let ended = ends.iter().filter(|end| self.was_used_last(end)).map(|end| end.node_id);
+        let known = ended.chain(survivors.iter().copied()).collect();
         // Voters decide nothing any more once their successors are committed, or a takeover has replaced them.
         let taken_over =
             began.and_then(|began| began.groups.get(group as usize)).map(|start| start.last.index + 1);

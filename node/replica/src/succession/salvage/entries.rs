@@ -31,6 +31,7 @@ pub struct Found {
     outcome: Option<(EntryResult, Booking)>,
     request: Request,
     is_behind_gap: bool,
+    is_unlikely: bool,
 }
 
 /// What is known of the request that an entry came with.
@@ -162,6 +163,7 @@ impl History<'_> {
             found.push(Found {
                 receipt: is_exact.then_some((stored.seq, stored.entry_hash)),
                 outcome: is_exact.then_some((stored.result, stored.booking)),
+                is_unlikely: evidence == Evidence::Possible && mark.log_index > self.likely.of(class),
                 ..Found::new(&stored.entry, at, request.clone(), !is_exact)
             });
         }
@@ -219,6 +221,13 @@ impl Found {
         self.is_behind_gap
     }
 
+    /// Whether its client can have a receipt only if a survivor took over from an older copy of its directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_unlikely(&self) -> bool {
+        self.is_unlikely
+    }
+
     pub(super) fn new(
         view: &EntryView<'_>,
         (journal, recorded_at_us, class, evidence): (&str, i64, Class, Evidence),
@@ -236,6 +245,7 @@ impl Found {
             outcome: None,
             request,
             is_behind_gap,
+            is_unlikely: false,
         }
     }
 }

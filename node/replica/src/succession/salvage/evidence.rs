@@ -24,7 +24,7 @@ pub enum Evidence {
 }
 
 /// What is known of the voters that may have held the entries of a group.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Holders {
     /// Each set of voters that was in force behind the position. Empty: nobody knows.
     pub(super) electorates: Vec<BTreeSet<u64>>,

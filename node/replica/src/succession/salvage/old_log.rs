@@ -31,7 +31,9 @@ impl OldLog {
     }
 
     /// The last entry of a group whose place is certain.
-    pub(super) fn last(&self, group: u32) -> Option<LogPoint> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last(&self, group: u32) -> Option<LogPoint> {
         let (first, last) = self.log.range(group)?;
         (first..=last).rev().find_map(|index| self.point(group, index))
     }
@@ -63,6 +65,14 @@ impl OldLog {
     #[must_use]
     pub fn damaged_units(&self) -> Vec<Damage> {
         self.log.archive().map(|archive| archive.damage()).unwrap_or_default()
+    }
+
+    /// Whether nothing is known to be lost of its segments. Its archive may be damaged.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        !self.has_unfinished_copy()
+            && !self.log.groups().into_iter().chain([0]).any(|group| self.log.may_lack_entries(group))
     }
 
     /// Whether its node may have held entries of a group that the disk does not show.

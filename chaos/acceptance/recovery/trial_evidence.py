@@ -1,0 +1,167 @@
+"""FINISHED is proven by the recorded ends of the old logs, or else it names the person whose statement it rests on."""
+
+import os
+import shutil
+from contextlib import ExitStack
+
+from kit import ALONE, CITY, cases, eventually, grant, only_story, wait_for
+from kit.protocol import GEO
+from kit.recovery import Clerk, append, payment
+
+
+def pay(clerk, name, at="a1", **how):
+    """Ten payments of 1."""
+    for number in range(10):
+        append(clerk.cluster[at], "plain", payment(f"{name}-{number}", 1), **how)
+
+
+def snapshot(clerk, folder, *names):
+    clerk.cluster.pause(*names)
+    for name in names:
+        shutil.copytree(clerk.cluster[name].dir, clerk.dir / folder / f"{name}.epoch-1")
+    clerk.cluster.resume(*names)
+    return clerk.dir / folder
+
+
+def put_back(clerk, folder, *names):
+    for node in map(clerk.cluster.nodes.get, names):
+        node.kill()
+        shutil.rmtree(node.dir)
+        shutil.copytree(folder / f"{node.name}.epoch-1", node.dir)
+
+
+def begin(clerk):
+    clerk.begin()
+    clerk.backup("run", "--once")
+
+
+def assert_finishes(clerk, paid, is_proven):
+    status = clerk.follow()
+    assert (clerk.paid("plain")["plain"], status["proven"]) == (paid, is_proven), status
+    verdict = clerk.ask("recovery", "status").stdout
+    assert verdict.startswith("FINISHED: ") == is_proven, verdict
+    return verdict
+
+
+def copies(clerk):
+    """Copies that end before their nodes' logs close nothing, whatever they are called and whatever anybody states."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    stale = snapshot(clerk, "stale", *CITY)
+    pay(clerk, "lost")
+    clerk.lose_the_city()
+    for whole in clerk.dir.glob("salvage/*/*"):
+        cut = shutil.copytree(whole, clerk.dir / "cut" / whole.name)
+        shutil.rmtree(cut / "log")
+        shutil.copytree(stale / whole.name / "log", cut / "log")
+    for folder in ("stale", "cut"):
+        assert "cut short, stale or damaged" in clerk.ask("salvage", folder, "--book", "--final", code=6).stderr
+    assert_finishes(clerk, 10, is_proven=True)
+
+
+def late_disk(clerk):
+    """A disk that turns up after a statement opens the history again."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    stale = snapshot(clerk, "stale", "a2", "b2")
+    pay(clerk, "lost")
+    late = snapshot(clerk, "late", "a1")
+    clerk.cluster.kill(*CITY)
+    for name in CITY:
+        shutil.rmtree(clerk.cluster[name].dir)
+    clerk.cluster["c1"].start().wait_status()
+    clerk.follow("salvage")
+    stale.rename(clerk.dir / "salvage")
+    clerk.salvage("--book")
+    os.environ["SUDO_USER"] = "li.wei"
+    assert "according to li.wei" in assert_finishes(clerk, 0, is_proven=False)
+
+    late.rename(clerk.dir / "salvage" / "late")
+    assert not clerk.status()["finished"]
+    assert_finishes(clerk, 10, is_proven=False)
+
+
+def city_runs_again(clerk):
+    """Machines that resume the old epoch from snapshots open its history again as soon as they are fenced."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    pay(clerk, "lost")
+    snapshots = snapshot(clerk, "snapshots", *CITY)
+    clerk.cluster.kill(*CITY)
+    remote = clerk.cluster["c1"]
+    remote.start().wait_status()
+    clerk.follow("rejoin")
+    clerk.cluster.kill(*CITY)
+    for name in CITY:
+        shutil.copytree(clerk.cluster[name].dir, clerk.dir / "salvage" / name)
+    clerk.salvage("--book", code=0)
+
+    remote.kill()
+    put_back(clerk, snapshots, *CITY)
+    clerk.cluster.revive(*CITY)
+    pay(clerk, "later")
+    remote.start()
+    wait_for("the history is open again", lambda: (now := remote.status()) and now.unsalvaged)
+    assert_finishes(clerk, 20, is_proven=True)
+
+
+def survivor_from_copy(clerk):
+    """What a restarted survivor lacks may still have a receipt of class geo."""
+    begin(clerk)
+    older = snapshot(clerk, "older", "c1")
+    pay(clerk, "geo", durability_class=GEO)
+    clerk.cluster.kill(*CITY)
+    put_back(clerk, older, "c1")
+    clerk.lose_the_city()
+    assert_finishes(clerk, 10, is_proven=True)
+
+
+def leader_survives(clerk):
+    """The guide offers the takeover although a node still calls itself the leader."""
+    begin(clerk)
+    pay(clerk, "kept")
+    clerk.cut_off_remote()
+    clerk.cluster.kill("b1", "b2")
+    assert clerk.follow("takeover")["clearing"]
+    assert_finishes(clerk, 10, is_proven=True)
+
+
+def denied_key(clerk):
+    """A recovery is not finished while a key works that the lost history has denied."""
+    cluster = clerk.cluster
+    cluster.secure()
+    begin(clerk)
+    table = clerk.dir / "access.toml"
+    roles = grant("svc/trial", "clearing-operator", "operator", "security-admin", journals=["*"]) + grant("svc/thief", "writer", journals=["*"])
+    table.write_text(roles + ALONE)
+    clerk.ask("access", "apply", table)
+    clerk.cut_off_remote()
+    table.write_text(roles + '[[denied]]\nwho = "svc/thief"\n' + ALONE)
+    clerk.ask("access", "apply", table)
+    clerk.lose_the_city()
+    assert "NO LONGER DENIED: svc/thief" in clerk.ask("salvage", "salvage", "--book", code=6).stderr
+    assert_finishes(clerk, 0, is_proven=True)
+    assert "[[denied]]" in clerk.ask("access", "show").stdout
+
+
+def earlier_release(clerk):
+    """A report of release 0.4.0 has no ends. It closes a history as a statement, and a later salvage still books what it has missed."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    pay(clerk, "lost")
+    clerk.lose_the_city()
+    history = clerk.status()["histories"][0]["id"]
+    report = {"sources": [f"{name}.epoch-1" for name in CITY]}
+    eventually(lambda: clerk.cluster.leader().client.admin("RecordSalvage", id=history, newest_id=history, report=report))
+    assert clerk.ask("recovery", "status", "--dir", "none").stdout.startswith("FINISHED as stated")
+    clerk.salvage("--book", code=0)
+    assert_finishes(clerk, 10, is_proven=True)
+
+
+STORIES = {story.__name__: story for story in (copies, late_disk, city_runs_again, survivor_from_copy, leader_survives, denied_key, earlier_release)}
+
+
+@cases(*STORIES, long=list(STORIES)[1:], flag="--only")
+def trial(dir):
+    with ExitStack() as stack:
+        only_story(STORIES)(Clerk(dir, stack))

@@ -1,0 +1,143 @@
+//! Reads where old directories and the backup end, without replaying them.
+//!
+//! Invariants: nothing is changed; a directory needs no key for this.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use tercet_backup::{ClusterId, EpochName, Point, Repository, Settings, Store};
+use tercet_ledger::epoch::Epoch;
+use tercet_proto::v1;
+use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, owner_of};
+use tercet_replica::identity::Resting;
+use tercet_replica::replica::copy::READY;
+use tercet_replica::succession::ends;
+use tercet_replica::succession::salvage::OldLog;
+use tercet_storage::cipher::WrappingKeys;
+use tercet_storage::disk::open_read_only;
+use tercet_storage::{ClosedLog, LogError};
+
+use super::abandoned::data_dirs_in;
+use crate::common::exit::Failure;
+use crate::common::output::hex;
+use crate::common::store_args::blocking;
+
+/// The segments of a directory's log. None: it has no log.
+pub(super) fn read_segments(dir: &Path, node: &Resting) -> Result<Option<OldLog>, LogError> {
+    let log = ClosedLog::read_disk(open_read_only(&dir.join("log"))?)?;
+    Ok(log.map(|log| OldLog {
+        node_id: node.node_id,
+        name: node.node.clone(),
+        incarnation: node.incarnation,
+        log,
+    }))
+}
+
+/// Whether nothing in a directory shows that its log is damaged or cut short. Tools copy STORE after the segments.
+pub(super) fn is_whole(dir: &Path, node: &Resting, old: &OldLog) -> bool {
+    old.is_intact()
+        && node.fits_log(old.log.report())
+        && dir.join("log/STORE").exists()
+        && !dir.join(READY).exists()
+}
+
+/// The old directories in a folder, or the folder itself, whose histories are `wanted`.
+pub(super) fn directories_in(
+    folder: &Path,
+    all: &[Abandoned],
+    wanted: &dyn Fn(usize) -> bool,
+) -> Vec<(PathBuf, AtHand)> {
+    let look = |dir: PathBuf| {
+        // Salvage names the directories that do not say whose they are.
+        let Ok(node) = Resting::find(&dir) else { return None };
+        let epoch = node.epoch.epoch;
+        let owner = owner_of(all, &node.cluster_id, epoch).filter(|owner| wanted(*owner))?;
+        let cluster_id = all[owner].record.cluster_id;
+        let end = match read_segments(&dir, &node) {
+            Ok(Some(old)) => ends::of_old_log(&old, cluster_id, epoch),
+            Ok(None) | Err(_) => {
+                v1::OldEnd { node_id: node.node_id, node: node.node, ..ends::in_epoch(cluster_id, epoch) }
+            }
+        };
+        Some((dir, AtHand { owner, end }))
+    };
+    let itself = folder.join("NODE").exists().then(|| folder.to_path_buf());
+    data_dirs_in(folder).into_iter().chain(itself).filter_map(look).collect()
+}
+
+/// What the backup holds of one abandoned epoch.
+pub(super) struct BackedUp {
+    pub(super) repository: Repository,
+    pub(super) point: Point,
+    pub(super) found: AtHand,
+}
+
+/// The epochs in these stores whose histories are `wanted`.
+pub(super) async fn backed_up(
+    urls: &[String],
+    keys: &WrappingKeys,
+    all: &[Abandoned],
+    wanted: &dyn Fn(usize) -> bool,
+) -> Result<Vec<BackedUp>, Failure> {
+    let owners: Vec<usize> = (0..all.len()).filter(|owner| wanted(*owner)).collect();
+    let clusters: BTreeSet<[u8; 16]> = owners.iter().map(|owner| all[*owner].record.cluster_id).collect();
+    let (urls, keys, all) = (urls.to_vec(), keys.clone(), all.to_vec());
+    blocking(move || {
+        let mut found = Vec::new();
+        for cluster in clusters {
+            let Some(repository) = open(&urls, &keys, ClusterId(cluster))? else { continue };
+            for name in repository.known_epochs()? {
+                let epoch = Epoch { number: name.number, id: name.id };
+                let Some(owner) =
+                    owner_of(&all, &hex(&cluster), epoch).filter(|owner| owners.contains(owner))
+                else {
+                    continue;
+                };
+                let point = last_point(&repository, name)?;
+                let groups = point.groups.iter().map(|group| v1::old_end::Record {
+                    term: group.last.term,
+                    index: group.last.index,
+                    ..Default::default()
+                });
+                let end = v1::OldEnd {
+                    node: BACKUP.to_owned(),
+                    groups: groups.collect(),
+                    ..ends::in_epoch(cluster, epoch)
+                };
+                found.push(BackedUp { repository: repository.clone(), point, found: AtHand { owner, end } });
+            }
+        }
+        Ok(found)
+    })
+    .await
+}
+
+/// Opens the stores that hold a backup of this cluster as one. None: no store does. It blocks.
+///
+/// # Errors
+/// A store holds no backup at all, or no key opens the cluster's.
+fn open(urls: &[String], keys: &WrappingKeys, cluster: ClusterId) -> Result<Option<Repository>, Failure> {
+    let mut stores = Vec::new();
+    for url in urls {
+        let store = Store::open(url, &Settings::default())?;
+        // Credentials need not allow this listing.
+        let clusters = store.clusters().unwrap_or_default();
+        stores.extend((clusters.is_empty() || clusters.contains(&cluster)).then_some(store));
+    }
+    Ok((!stores.is_empty()).then(|| Repository::combine(&stores, cluster, keys)).transpose()?)
+}
+
+/// The epoch's newest point, or one that is rebuilt if the objects reach further: the city may have fallen within a round.
+fn last_point(repository: &Repository, epoch: EpochName) -> Result<Point, Failure> {
+    let Some(mut point) = repository.newest_good_point(epoch)?.0 else {
+        return Ok(repository.rebuild_point(epoch)?);
+    };
+    if repository.records_beyond(&point)? > 0 {
+        for (own, rebuilt) in point.groups.iter_mut().zip(repository.rebuild_point(epoch)?.groups) {
+            if rebuilt.last.index > own.last.index {
+                *own = rebuilt;
+            }
+        }
+    }
+    Ok(point)
+}

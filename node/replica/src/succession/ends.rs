@@ -1,0 +1,190 @@
+//! Finds where the logs of an old data directory end, and records that in group 0. A fenced node says it in every greeting and answer.
+//!
+//! Invariants: a node states its end only after its groups have stopped and its log is flushed; it speaks only for itself; the end of a
+//! damaged log is only a lower bound.
+
+use std::time::Duration;
+
+use prost::Message as _;
+use tercet_ledger::old_ends::{End as _, is_recorded, owner_of};
+use tercet_proto::canonical::sha256;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::topology::MAX_GROUPS;
+use tercet_proto::v1;
+use tercet_proto::v1::old_end::{Basis, Record};
+use tercet_storage::{ClosedLog, LogPoint, LogRecord, SegmentLog};
+
+use super::salvage::OldLog;
+use crate::epoch::{Epoch, Standing};
+use crate::ledger::{Command, describe_history};
+use crate::raft::runtime::run_blocking;
+use crate::replica::Replica;
+
+/// How often the leader looks for ends that it has heard of.
+const RECORD_PAUSE: Duration = Duration::from_millis(250);
+/// Maximum size of an end, beside its records.
+const NAMES_BYTES_MAX: usize = 1_024;
+/// Maximum size of one of its records.
+const RECORD_BYTES_MAX: usize = 40;
+
+fn describe(point: LogPoint, read: Option<LogRecord>) -> Record {
+    let digest = read.map(|record| sha256(&record.payload)[..8].to_vec()).unwrap_or_default();
+    Record { term: point.term, index: point.index, digest: digest.into() }
+}
+
+/// The record at an index of a closed log. Its digest is empty if it is encrypted or damaged. None: the log does not hold it.
+#[must_use]
+pub fn record_at(log: &ClosedLog, group: u32, index: u64) -> Option<Record> {
+    let point = log.point(group, index)?;
+    match log.read(group, index).unwrap_or_default() {
+        Some(record) if record.tag == OldLog::TAG_LOST => None,
+        read => Some(describe(point, read)),
+    }
+}
+
+/// The end of an old log, as far as it is seen.
+#[must_use]
+pub fn of_old_log(old: &OldLog, cluster_id: [u8; 16], epoch: Epoch) -> v1::OldEnd {
+    let last = |group| {
+        let purged = old.log.state(group).purged;
+        let in_segments = old.last(group).filter(|last| Some(*last) > purged);
+        let record = in_segments.and_then(|last| record_at(&old.log, group, last.index));
+        let archived =
+            |point: LogPoint| describe(point, old.log.read(group, point.index).unwrap_or_default());
+        record.or_else(|| purged.map(archived)).unwrap_or_default()
+    };
+    let count = old.log.groups().last().map_or(0, |group| group.saturating_add(1));
+    v1::OldEnd {
+        node_id: old.node_id,
+        node: old.name.clone(),
+        incarnation: old.incarnation,
+        groups: (0..count.min(MAX_GROUPS)).map(last).collect(),
+        ..in_epoch(cluster_id, epoch)
+    }
+}
+
+/// An end that names only its cluster and epoch.
+#[must_use]
+pub fn in_epoch(cluster_id: [u8; 16], epoch: Epoch) -> v1::OldEnd {
+    v1::OldEnd {
+        cluster_id: cluster_id.to_vec().into(),
+        epoch: epoch.number,
+        epoch_id: epoch.id.to_vec().into(),
+        ..Default::default()
+    }
+}
+
+/// The last record of a group. None: the log is still being flushed.
+fn last_flushed(log: &SegmentLog, group: u32) -> Option<Record> {
+    let state = log.state(group);
+    let record = |last: LogPoint| {
+        describe(last, log.read(group, last.index..last.index + 1, usize::MAX).unwrap_or_default().pop())
+    };
+    (state.last == state.durable_last).then(|| state.last.map(record).unwrap_or_default())
+}
+
+/// Finds the end of this node's own logs once it is fenced. A damaged log has no certain end.
+pub(super) async fn find_own(node: &Replica) {
+    // Fencing holds this lock until the groups have stopped.
+    let _unchanged = node.epochs.changing.lock().await;
+    let state = node.epochs.state();
+    let log = node.log().clone();
+    let groups = 0..node.groups.count();
+    let is_intact = log.unsettled_batches() == 0 && !groups.clone().any(|group| log.is_damaged(group));
+    let Some(takeover) = state.fenced_by().filter(|_| is_intact && own(node).is_none()) else { return };
+    let read = run_blocking(move || groups.map(|group| last_flushed(&log, group)).collect());
+    let Ok(Some(groups)) = read.await else { return };
+    let end = v1::OldEnd {
+        node_id: node.id(),
+        node: node.name.clone(),
+        incarnation: node.params.incarnation,
+        groups,
+        basis: Basis::Fenced.into(),
+        ..in_epoch(takeover.cluster_id, state.epoch)
+    };
+    node.fenced_ends.lock().insert(node.id(), end);
+}
+
+/// The end that this node tells others.
+pub(super) fn own(node: &Replica) -> Option<v1::OldEnd> {
+    let end = node.fenced_ends.lock().get(&node.id()).cloned()?;
+    let state = node.epochs.state();
+    (state.standing == Standing::Fenced && state.epoch == end.in_epoch()).then_some(end)
+}
+
+fn is_well_formed(node: &Replica, end: &v1::OldEnd) -> bool {
+    let groups = node.groups.count() as usize;
+    end.node_id != 0
+        && end.epoch_id.len() == 16
+        && end.groups.len() <= groups
+        && end.encoded_len() <= NAMES_BYTES_MAX + groups * RECORD_BYTES_MAX
+        && matches!(Basis::try_from(end.basis), Ok(Basis::Seen | Basis::Fenced))
+}
+
+/// Notes the end that another node has told. Every node does, because it may lead later.
+pub(super) fn hear(node: &Replica, from: u64, end: Option<&v1::OldEnd>) {
+    if let Some(end) = end.filter(|end| end.node_id == from && from != node.id() && is_well_formed(node, end))
+    {
+        node.fenced_ends.lock().insert(from, end.clone());
+    }
+}
+
+/// Records an end on the leader of group 0. Returns the position of its history. None: the cluster keeps no ends of its epoch.
+///
+/// # Errors
+/// REQUEST_MALFORMED, NO_LEADER, OUTCOME_UNKNOWN.
+pub async fn record(node: &Replica, end: &v1::OldEnd) -> Result<Option<usize>, Refusal> {
+    if !is_well_formed(node, end) {
+        return Err(Refusal::new(
+            Reason::RequestMalformed,
+            "end",
+            "it is not the end of a data directory of this cluster",
+        ));
+    }
+    let zero = node.group_zero()?;
+    let (owner, before) = {
+        let ledger = zero.state().ledger();
+        let owner =
+            owner_of(ledger.abandoned(), &end.cluster_id, end.in_epoch()).filter(|_| ledger.records_ends());
+        match owner.and_then(|owner| ledger.abandoned().nth(owner)) {
+            Some(history) if !is_recorded(history, end) => (owner, history.clone()),
+            _ => return Ok(owner),
+        }
+    };
+    let change =
+        v1::AbandonedHistory { id: before.id.clone(), ends: vec![end.clone()], ..Default::default() };
+    zero.carry_out(&Command::RecordHistory(change.encode_to_vec())).await?;
+    let has_opened =
+        zero.state().ledger().abandoned().any(|after| after.id == before.id && after.state != before.state);
+    if has_opened {
+        node.event(
+            0,
+            "history_opened",
+            format!("{}, is open again: a log of {} is not salvaged", describe_history(&before), end.node),
+        );
+    }
+    Ok(owner)
+}
+
+/// Records the ends that this node has heard of, on the leader of group 0.
+///
+/// # Errors
+/// As [`record`].
+pub async fn record_heard(node: &Replica) -> Result<(), Refusal> {
+    let heard: Vec<v1::OldEnd> = node.fenced_ends.lock().values().cloned().collect();
+    for end in &heard {
+        record(node, end).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn keep_recording(node: &Replica) {
+    loop {
+        tokio::time::sleep(RECORD_PAUSE).await;
+        let leads = node.group_zero().is_ok_and(|zero| zero.is_leader() && zero.is_opened());
+        if leads && let Err(refusal) = record_heard(node).await {
+            tracing::debug!(%refusal, "the ends of the fenced nodes are not recorded yet");
+        }
+    }
+}
