@@ -166,9 +166,9 @@ simulate() {
     echo "seeds 0..$2 give the same hashes in another process"
 }
 
-# simulate_clearing SEEDS AGAIN: the same for the clearing house.
-simulate_clearing() {
-    "$chaos" clearing --seeds "0..$1" --jobs 2 > "$scratch/houses"
-    "$chaos" clearing --seeds "0..$2" --jobs 3 2> /dev/null | diff <(head -n "$2" "$scratch/houses") - \
-        || fail "the same seeds give another clearing house in another process"
+# simulate_story clearing|recovery SEEDS AGAIN: the same for the clearing house, or for a recovery.
+simulate_story() {
+    "$chaos" "$1" --seeds "0..$2" --jobs 2 > "$scratch/$1"
+    "$chaos" "$1" --seeds "0..$3" --jobs 3 2> /dev/null | diff <(head -n "$3" "$scratch/$1") - \
+        || fail "the same seeds give another $1 in another process"
 }

@@ -51,6 +51,8 @@ enum Verb {
     Sim(SimArgs),
     /// Simulates a clearing house for each seed: import, delivery and settlement, judged by banks and a central bank
     Clearing(ClearingArgs),
+    /// Simulates a disaster for each seed, and an operator who follows the guide with the mistakes that people make
+    Recovery(ClearingArgs),
     /// Runs every short sequence of what can happen to one payment, judged by what its banks meant and were told
     Sequences(SequencesArgs),
     /// Runs a simulation's fault plan
@@ -69,7 +71,12 @@ fn main() -> ExitCode {
     // Simulated nodes log thousands of lines a second, so their output is off by default.
     let usual = if matches!(
         verb,
-        Verb::Sim(_) | Verb::Clearing(_) | Verb::Sequences(_) | Verb::Replay(_) | Verb::Mutants(_)
+        Verb::Sim(_)
+            | Verb::Clearing(_)
+            | Verb::Recovery(_)
+            | Verb::Sequences(_)
+            | Verb::Replay(_)
+            | Verb::Mutants(_)
     ) {
         "off"
     } else {
@@ -89,6 +96,7 @@ fn main() -> ExitCode {
         Verb::Adapter(args) => verbs::clients::serve_adapter(&args),
         Verb::Sim(args) => sim::sim(&args),
         Verb::Clearing(args) => sim::clearing(&args),
+        Verb::Recovery(args) => sim::recovery(&args),
         Verb::Sequences(args) => sequences(&args),
         Verb::Replay(args) => sim::replay(&args),
         Verb::Mutants(args) => sim::mutants(&args),

@@ -43,6 +43,7 @@ pub mod plan;
 mod prober;
 mod progress;
 pub mod proofs;
+mod recovery;
 pub mod rejoin;
 pub mod rot;
 mod safe_reader;

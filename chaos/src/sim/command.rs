@@ -1,4 +1,4 @@
-//! `tercet-chaos sim`, `clearing`, `replay` and `mutants`: runs plans, prints one line per seed, and a summary.
+//! `tercet-chaos sim`, `clearing`, `recovery`, `replay` and `mutants`: runs plans, prints one line per seed, and a summary.
 //!
 //! Invariants: data goes to stdout (seed and trace hash, or JSON), the rest to stderr; lines come in the order of the seeds,
 //! whatever `--jobs` is, but one that does not end comes last; a failing seed leaves its plan, and the output names the one command that
@@ -20,7 +20,7 @@ use super::clearing::Tally;
 use super::counts::Counts;
 use super::plan::Plan;
 use super::variation::Variation;
-use super::{Outcome, Tallied, house, outputs, run_tallied};
+use super::{Outcome, Tallied, house, outputs, recovery, run_tallied};
 use crate::output::{notice, print};
 use crate::report::Verdict;
 
@@ -45,7 +45,7 @@ pub struct SimArgs {
     pub out: PathBuf,
 }
 
-/// `tercet-chaos clearing`
+/// `tercet-chaos clearing` and `recovery`
 #[doc(hidden)]
 #[derive(Debug, clap::Args)]
 pub struct ClearingArgs {
@@ -236,6 +236,19 @@ pub fn sim(args: &SimArgs) -> Result<Verdict> {
 /// The harness could not do its work.
 #[doc(hidden)]
 pub fn clearing(args: &ClearingArgs) -> Result<Verdict> {
+    run_stories(args, house::run)
+}
+
+/// Runs the recoveries of a range of seeds.
+///
+/// # Errors
+/// The harness could not do its work.
+#[doc(hidden)]
+pub fn recovery(args: &ClearingArgs) -> Result<Verdict> {
+    run_stories(args, recovery::run)
+}
+
+fn run_stories(args: &ClearingArgs, simulation: Simulation) -> Result<Verdict> {
     let (begun, mut seen, mut failed) = (Instant::now(), house::Seen::new(), Vec::new());
     let mut take = |ran: Result<Tallied>| {
         let Tallied { outcome, seen: more, .. } = ran?;
@@ -247,11 +260,11 @@ pub fn clearing(args: &ClearingArgs) -> Result<Verdict> {
     };
     let count = args.seeds.end - args.seeds.start;
     match &args.trace {
-        None => each_seed(args.seeds.clone(), args.jobs, (run_house, None), take)?,
+        None => each_seed(args.seeds.clone(), args.jobs, (simulation, None), take)?,
         Some(file) => {
             anyhow::ensure!(count == 1, "--trace takes one seed");
             let _claimed = outputs::claim_trace(file, 0)?;
-            take(house::run(args.seeds.start, Some(file)))?;
+            take(simulation(args.seeds.start, Some(file)))?;
         }
     }
     notice(format!("{count} seeds, {} with violations {failed:?}", failed.len()));
@@ -260,16 +273,12 @@ pub fn clearing(args: &ClearingArgs) -> Result<Verdict> {
     Ok(verdict(failed.is_empty()))
 }
 
-/// One of the two simulations.
-type Simulation = fn(u64) -> Result<Tallied>;
+/// Runs one seed of a simulation, and writes its events to a file if one is given.
+type Simulation = fn(u64, Option<&Path>) -> Result<Tallied>;
 
-fn run_plan(seed: u64) -> Result<Tallied> {
+fn run_plan(seed: u64, trace_file: Option<&Path>) -> Result<Tallied> {
     let plan = Plan::of_seed(seed);
-    run_tallied(&plan, &plan.archive(), None)
-}
-
-fn run_house(seed: u64) -> Result<Tallied> {
-    house::run(seed, None)
+    run_tallied(&plan, &plan.archive(), trace_file)
 }
 
 fn say_failed(outcome: &Outcome, out: &Path) -> Result<()> {
@@ -294,7 +303,7 @@ fn say_failed(outcome: &Outcome, out: &Path) -> Result<()> {
 
 /// A panic of the simulation is a violation, too. (tokio catches a panic of a node's task; [`super::panics`] counts it.)
 fn run_guarded(simulation: Simulation, seed: u64) -> Result<Tallied> {
-    let ran = std::panic::catch_unwind(|| simulation(seed));
+    let ran = std::panic::catch_unwind(|| simulation(seed, None));
     let outcome = ran.unwrap_or_else(|_| {
         Ok(Outcome { seed, violations: vec!["the simulation panicked".into()], ..Outcome::default() }.into())
     });
@@ -438,7 +447,13 @@ pub fn mutants(args: &MutantsArgs) -> Result<Verdict> {
             continue;
         }
         let mut killed = None;
-        let simulation = if house::MUTANTS.contains(&mutant) { run_house } else { run_plan };
+        let simulation = if house::MUTANTS.contains(&mutant) {
+            house::run
+        } else if recovery::MUTANTS.contains(&mutant) {
+            recovery::run
+        } else {
+            run_plan
+        };
         each_seed(0..args.limit, args.jobs, (simulation, Some(mutant)), |outcome| {
             let outcome = outcome?.outcome;
             let mut counted = outcome.violations.iter().filter(|violation| counts(violation));

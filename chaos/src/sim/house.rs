@@ -221,29 +221,37 @@ pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallie
             seen: RefCell::default(),
             script,
         };
-        let formed = cluster.form().await;
-        let ended = tokio::select! {
-            biased;
-            () = cluster.common.witness.broken() => Ok(Ok(())),
-            ended = timeout(DAY, async { formed?; Box::pin(house.day(plan.takeover.as_ref())).await }) => ended,
-        };
-        let mut violations = cluster.common.witness.violations();
-        violations.extend(
-            ended.unwrap_or_else(|_| Err(format!("liveness: the day takes more than {DAY:?}"))).err(),
-        );
-        violations.extend(cluster.stopped().map(|why| format!("stopped: {why}")));
-        violations.extend((panics::seen() > 0).then(|| "the nodes' code has panicked".to_owned()));
-        trace.event(format_args!("the end: {} violations", violations.len()));
-        let outcome = Outcome {
-            seed,
-            trace: trace.hash(),
-            events: trace.events(),
-            simulated_seconds: trace.elapsed().as_secs_f64(),
-            violations,
-            ..Outcome::default()
-        };
+        let outcome = play(&cluster, DAY, Box::pin(house.day(plan.takeover.as_ref()))).await;
         Ok(Tallied { seen: house.seen.take(), ..outcome.into() })
     })
+}
+
+/// Forms the cluster, and plays a story on it until that ends, or something is violated.
+pub(super) async fn play(
+    cluster: &Cluster,
+    limit: Duration,
+    story: impl Future<Output = Result<(), Unmet>>,
+) -> Outcome {
+    let formed = cluster.form().await;
+    let ended = tokio::select! {
+        biased;
+        () = cluster.common.witness.broken() => Ok(Ok(())),
+        ended = timeout(limit, async { formed?; story.await }) => ended,
+    };
+    let mut violations = cluster.common.witness.violations();
+    violations.extend(ended.unwrap_or_else(|_| Err(format!("liveness: it takes more than {limit:?}"))).err());
+    violations.extend(cluster.stopped().map(|why| format!("stopped: {why}")));
+    violations.extend((panics::seen() > 0).then(|| "the nodes' code has panicked".to_owned()));
+    let trace = cluster.trace();
+    trace.event(format_args!("the end: {} violations", violations.len()));
+    Outcome {
+        seed: cluster.common.seed,
+        trace: trace.hash(),
+        events: trace.events(),
+        simulated_seconds: trace.elapsed().as_secs_f64(),
+        violations,
+        ..Outcome::default()
+    }
 }
 
 /// An amount in minor units as people type it. Every currency here has two digits.

@@ -70,6 +70,8 @@ pub struct Witness {
     counts: Mutex<Counts>,
     /// No node's wall clock has been skewed so far.
     clocks_agree: AtomicBool,
+    /// A data directory was put back to an earlier state. All invariants assume that this never happens.
+    is_suspended: AtomicBool,
     /// Set with the first violation.
     broken: watch::Sender<bool>,
     /// The nodes whose epoch state has changed, in the order of the changes.
@@ -127,6 +129,7 @@ impl Witness {
             violations: Mutex::default(),
             counts: Mutex::default(),
             clocks_agree: clocks_agree.into(),
+            is_suspended: false.into(),
             broken: watch::Sender::new(false),
             changes: watch::Sender::new(Vec::new()),
         }
@@ -136,11 +139,17 @@ impl Witness {
         let mut violations = locked(&self.violations);
         if let Err(why) = judgement
             && violations.len() < MAX_KEPT
+            && !self.is_suspended.load(Ordering::Relaxed)
         {
             self.trace.event(format_args!("VIOLATION {why}"));
             violations.push(format!("at {:?}: {why}", self.trace.elapsed()));
             self.broken.send_replace(true);
         }
+    }
+
+    /// A node's directory is put back to an earlier state, so nothing is judged from now on.
+    pub(super) fn suspend(&self) {
+        self.is_suspended.store(true, Ordering::Relaxed);
     }
 
     /// Records a violation that other code has found.

@@ -5,6 +5,7 @@
 
 mod failing;
 mod files;
+mod image;
 mod start;
 
 use std::collections::BTreeMap;
@@ -20,11 +21,10 @@ use tercet_replica::raft::runtime::Scope;
 use tercet_replica::replica::Replica;
 use tercet_replica::replica::groups::Standing;
 use tercet_replica::succession::salvage::OldLog;
-use tercet_storage::archive::Archive;
+use tercet_storage::SegmentLog;
 use tercet_storage::disk::{PowerLoss, SimDisk};
 use tercet_storage::folder::SimFolder;
 use tercet_storage::index::Index;
-use tercet_storage::{ClosedLog, SegmentLog};
 use tokio::time::sleep;
 
 use super::archive_plan::ArchivePlan;
@@ -35,6 +35,7 @@ use super::net::Target;
 use super::proofs::KeptProofs;
 use super::rot::{self, Reach};
 use failing::Failing;
+pub(super) use image::Image;
 
 // Their paths in commit 0160162.
 pub use super::common::Common;
@@ -90,6 +91,8 @@ struct State {
     durable: BTreeMap<u32, Durable>,
     rotten: Option<Rotten>,
     incarnation: u64,
+    /// The greatest number that any of its directories has had.
+    newest_incarnation: u64,
     lives: u64,
     slow: Duration,
     is_paused: bool,
@@ -118,6 +121,7 @@ impl SimNode {
                 proofs,
                 epochs,
                 incarnation: FIRST_INCARNATION,
+                newest_incarnation: FIRST_INCARNATION,
                 durable: BTreeMap::new(),
                 rotten: None,
                 lives: 0,
@@ -169,18 +173,15 @@ impl SimNode {
 
     /// Its log, as salvage finds it. None while it runs, or if there is no log.
     pub fn old_log(&self) -> Option<OldLog> {
-        let state = self.state();
-        let disk = state.life.is_none().then(|| state.disk.clone())?;
-        let mut log = ClosedLog::read_disk(Box::new(disk)).ok()??;
-        log.attach(Archive::read_only(Arc::new(state.folder.clone())).ok()?);
-        Some(OldLog { node_id: self.id, name: self.name.clone(), incarnation: state.incarnation, log })
+        (!self.is_up()).then(|| self.image())?.old_log()
     }
 
     /// Begins a new, empty data directory. Only while the node is down.
     pub fn wipe(&self) {
         let mut state = self.state();
         if state.life.is_none() {
-            state.incarnation += 1;
+            state.newest_incarnation += 1;
+            state.incarnation = state.newest_incarnation;
             (state.durable, state.rotten) = (BTreeMap::new(), None);
             state.disk = SimDisk::new(mix(self.common.seed, self.id + 2_000, state.incarnation));
             state.folder = SimFolder::new(mix(self.common.seed, self.id + 2_000, state.incarnation));

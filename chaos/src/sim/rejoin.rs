@@ -101,7 +101,7 @@ fn salvage(cluster: &Cluster, survivor: u64, nodes: &[u64]) -> Result<Vec<Found>
 }
 
 /// Lets the nodes vote, and waits until no group is alone any more.
-async fn vote(cluster: &Arc<Cluster>, city: &BTreeSet<u64>, over: Instant) -> Result<(), Unmet> {
+pub(super) async fn vote(cluster: &Arc<Cluster>, city: &BTreeSet<u64>, over: Instant) -> Result<(), Unmet> {
     for group in cluster.common.groups().rev() {
         while let Err(why) = promote(cluster, group, city).await {
             if Instant::now() > over {

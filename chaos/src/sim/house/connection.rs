@@ -2,6 +2,8 @@
 //!
 //! Invariant: a command is killed before a call, during it, or after its answer. A request that is on its way still arrives.
 
+mod control;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,12 +23,13 @@ use tokio::time::{sleep, timeout};
 use super::House;
 use crate::sim::client::{Answer, Desk, SimLedger, appended_by, made};
 use crate::sim::cluster::Cluster;
+use crate::sim::node::SimNode;
 use crate::workload::Ledger;
 
 pub(in crate::sim) const OPERATORS: [&str; 2] = ["human/op1", "human/op2"];
 pub(super) const WRITER: &str = "svc/gateway";
 pub(super) const DELIVERER: &str = "svc/deliverer";
-pub(super) const ACCESS: &str = "\
+pub(in crate::sim) const ACCESS: &str = "\
 [[grants]]
 who = 'human/*'
 roles = ['reader', 'writer', 'clearing-operator']
@@ -54,6 +57,7 @@ const NOW_S: i64 = 1_767_614_400;
 /// One run of a command.
 pub(in crate::sim) struct Connection {
     ledger: SimLedger,
+    nodes: Vec<Arc<SimNode>>,
     author: Arc<str>,
     topology: v1::TopologyInfo,
     /// Three for each call that the command survives, and the moment of its death in the next. Below 0 it is not killed.
@@ -108,24 +112,24 @@ impl Connection {
     /// One that is never killed. `client` chooses the node that it asks first.
     pub(in crate::sim) fn new(cluster: &Cluster, author: &str, client: u32) -> Self {
         let common = &cluster.common;
-        let voter = |id: &u64| {
-            let zone = &common.topology.node_by_id(*id)?.zone;
-            let site = common.topology.zones.iter().find(|other| other.name == *zone)?.site.clone();
-            Some(v1::NodeInfo { role: "voter".into(), site, ..Default::default() })
-        };
-        let topology = v1::TopologyInfo {
-            nodes: common.voters.iter().filter_map(voter).collect(),
-            level: tercet_replica::level::SPOKEN.into(),
-            ..Default::default()
-        };
+        let mut topology = common.topology.to_info();
+        topology.nodes.retain(|node| common.voters.contains(&node.id));
+        topology.level = tercet_replica::level::SPOKEN.into();
         Self {
             ledger: cluster.ledger(client, PATIENCE),
+            nodes: common.voters.iter().filter_map(|id| cluster.node(*id).cloned()).collect(),
             author: author.into(),
             topology,
             life: AtomicI64::new(-1),
             killed: Notify::new(),
             nonce: AtomicU64::new(0),
         }
+    }
+
+    /// Ends when the command is killed, after `life` thirds of a call.
+    pub(in crate::sim) async fn die_after(&self, life: u64) {
+        self.life.store(life.cast_signed(), Ordering::Relaxed);
+        self.killed.notified().await;
     }
 
     /// Repeats a call as the client does, unless the command dies in it.
@@ -227,7 +231,8 @@ impl Journals for Connection {
     }
 
     fn access(&self) -> Reply<'_, v1::AccessTable> {
-        let table = v1::AccessTable { version: 1, toml: ACCESS.into() };
+        let table =
+            self.recorded_access().unwrap_or_else(|| v1::AccessTable { version: 1, toml: ACCESS.into() });
         let denied = || {
             ClientError::Refused(Refusal::new(Reason::PermissionDenied, "", "only operators see the table"))
         };

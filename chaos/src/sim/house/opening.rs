@@ -20,7 +20,7 @@ pub(super) const HOUSE: &str = "HOUSCNBJ";
 /// No bank's payments come near it.
 const CAP: i64 = 100_000_000;
 
-pub(super) fn entry(key: String, kind: Kind) -> v1::Entry {
+pub(in crate::sim) fn entry(key: String, kind: Kind) -> v1::Entry {
     v1::Entry { key, kind: kind.into(), business_date: DATE.into(), ..Default::default() }
 }
 
@@ -43,7 +43,7 @@ pub(super) fn blocked(work: &str) -> impl Fn(Failure) -> Unmet {
     move |failure| format!("blocked: {work} fails: {failure}")
 }
 
-fn rule(account: &str, participant: &str, role: Role) -> v1::AccountRule {
+pub(in crate::sim) fn rule(account: &str, participant: &str, role: Role) -> v1::AccountRule {
     v1::AccountRule {
         account: account.into(),
         participant: participant.into(),

@@ -1,0 +1,153 @@
+//! A disaster on the simulated cluster, and an operator who recovers from it with the guide and the salvage of `tercet-recovery`.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `script` | what a seed decides: the mishap, and how careful the operator is |
+//! | `story` | what happens to the machines |
+//! | `operator`, `salvaging` | what the operator does at each stage of the guide |
+//! | `copies` | the old directories, and the operator's copies of them |
+//! | `clients` | the payments, and the oracle |
+//!
+//! Invariant: the oracle knows only what the clients were told, and which disks the operator has not been given yet.
+
+mod clients;
+mod copies;
+mod operator;
+mod salvaging;
+mod script;
+mod story;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use tercet_storage::mutants::Mutant;
+
+use self::clients::Told;
+use self::copies::Copies;
+use self::script::Script;
+use super::archive_plan::ArchivePlan;
+use super::cluster::{Cluster, Unmet};
+use super::geo::{City, GeoPlan, TakeoverPlan};
+use super::house::connection::{Connection, OPERATORS};
+use super::house::{Seen, play};
+use super::node::SimNode;
+use super::plan::Plan;
+use super::{Tallied, panics, simulate};
+
+/// The mutants that only this simulation can find.
+#[cfg_attr(not(feature = "mutants"), expect(dead_code))]
+pub(super) const MUTANTS: [Mutant; 9] = [
+    Mutant::EndsIgnored,
+    Mutant::SurvivorBelieved,
+    Mutant::SnapshotsBelieved,
+    Mutant::ForkDismissed,
+    Mutant::ClosedForGood,
+    Mutant::SentOutPassedOver,
+    Mutant::ChangesForgotten,
+    Mutant::OnlyNewestHistory,
+    Mutant::FormerDirectoryCounts,
+];
+
+/// Far longer than a recovery takes.
+const LIMIT: Duration = Duration::from_secs(400);
+
+/// One run.
+struct Recovery<'a> {
+    cluster: &'a Arc<Cluster>,
+    script: Script,
+    rng: SmallRng,
+    told: Told,
+    copies: Copies,
+    /// The nodes whose disks the operator takes for destroyed.
+    destroyed: BTreeSet<u64>,
+    /// Whether a history has been closed while some of its disks were missing.
+    has_given_up: bool,
+    seen: Seen,
+}
+
+impl<'a> Recovery<'a> {
+    fn count(&mut self, what: &'static str) {
+        *self.seen.entry(what).or_default() += 1;
+        self.cluster.trace().event(format_args!("recovery: one more of the {what}"));
+    }
+
+    fn connect(&self) -> Connection {
+        Connection::new(self.cluster, OPERATORS[0], 0)
+    }
+
+    fn node(&self, id: u64) -> Result<&'a Arc<SimNode>, Unmet> {
+        self.cluster.node(id).ok_or_else(|| format!("there is no node {id}"))
+    }
+}
+
+/// A violation that says that a rightful step cannot be taken.
+fn blocked<E: std::fmt::Display>(step: &str) -> impl Fn(E) -> Unmet {
+    move |error| format!("blocked: {step} fails: {error}")
+}
+
+/// Runs the recovery of a seed.
+pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
+    run_script(seed, Script::of_seed(seed), trace_file)
+}
+
+fn run_script(seed: u64, script: Script, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
+    // The story makes its own takeovers. With this, the nodes run the tasks that one needs.
+    let takeover = TakeoverPlan {
+        city: City::Dead,
+        after_ms: 0,
+        lag_ms: 0,
+        unmapped: false,
+        race: false,
+        kills: Vec::new(),
+        rejoin: None,
+    };
+    let plan = Plan {
+        groups: script.groups,
+        geo: GeoPlan::default(),
+        takeover: Some(takeover),
+        faults: Vec::new(),
+        ..Plan::of_seed(seed)
+    };
+    simulate(trace_file, async |trace| {
+        panics::watch();
+        trace.event(format_args!("recovery: {script:?}"));
+        let archive = ArchivePlan { unit_bytes: script.unit_bytes, ..ArchivePlan::default() };
+        let cluster = Arc::new(Cluster::with_archive(&plan, &archive, trace.clone())?);
+        let mut recovery = Recovery {
+            cluster: &cluster,
+            script,
+            rng: SmallRng::seed_from_u64(seed),
+            told: Told::default(),
+            copies: Copies::default(),
+            destroyed: BTreeSet::new(),
+            has_given_up: false,
+            seen: Seen::new(),
+        };
+        let outcome = play(&cluster, LIMIT, Box::pin(recovery.story())).await;
+        Ok(Tallied { seen: recovery.seen, ..outcome.into() })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::script::Mishap;
+    use super::*;
+
+    fn assert_recovers(script: Script) {
+        assert_eq!(run_script(0, script, None).unwrap().outcome.violations, [""; 0]);
+    }
+
+    #[test]
+    fn an_inherited_hold_waits_for_the_salvage_of_an_older_history() {
+        assert_recovers(Script { has_second_disaster: true, ..Script::plain(Mishap::None) });
+    }
+
+    #[test]
+    fn a_directory_that_its_node_did_not_use_last_proves_nothing() {
+        assert_recovers(Script::plain(Mishap::FormerDirectory));
+    }
+}
