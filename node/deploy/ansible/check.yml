@@ -24,3 +24,9 @@
       ansible.builtin.import_role:
         name: tercet
         tasks_from: check
+
+    - name: Check the login that recover.yml needs
+      ansible.builtin.import_role:
+        name: tercet
+        tasks_from: gather_check
+      when: "'tercet_nodes' in group_names"

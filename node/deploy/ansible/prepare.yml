@@ -3,6 +3,8 @@
 # A node that already has settings keeps them until deploy.yml has proved the new ones.
 - name: Check the machines
   ansible.builtin.import_playbook: check.yml
+  vars:
+    tercet_require_gather_login: false
 
 - name: Prepare the machines
   hosts: tercet_nodes:tercet_backup:tercet_monitoring

@@ -2,6 +2,8 @@
 # Renews the certificates that are due, with new keys. Nothing is restarted, so it also works on a cluster whose certificates have ended.
 - name: Check the machines
   ansible.builtin.import_playbook: check.yml
+  vars:
+    tercet_require_gather_login: false
 
 - name: Renew the certificates
   hosts: tercet_nodes:tercet_backup:tercet_monitoring

@@ -2,6 +2,8 @@
 # Installs another package, and restarts the nodes one by one. It changes no settings, and does not raise the level.
 - name: Check the machines
   ansible.builtin.import_playbook: check.yml
+  vars:
+    tercet_require_gather_login: false
 
 - name: Find the package
   hosts: tercet_nodes:tercet_backup:tercet_monitoring

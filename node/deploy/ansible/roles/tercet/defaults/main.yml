@@ -50,6 +50,8 @@ tercet_safe_key: "{{ tercet_dir if ansible_connection == 'local' else '/root' }}
 # Where recover.yml gathers the old data directories, and the key that it makes for the copies of encrypted ones.
 tercet_salvage_dir: "{{ tercet_dir }}/salvage"
 tercet_salvage_key: "{{ tercet_ca | dirname }}/salvage.key"
+# Makes check.yml fail if recover.yml could not log in to copy those directories. The other playbooks only warn.
+tercet_require_gather_login: true
 # If this certificate exists, the command for salvage names it. It needs the roles operator and clearing-operator for all journals.
 tercet_salvage_certs: "{{ tercet_ca | dirname }}/recovery"
 

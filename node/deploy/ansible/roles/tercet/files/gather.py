@@ -1,6 +1,7 @@
 """Copies the data directories that `tercet rejoin` has kept on a node into a folder of this machine, and prints what it did as JSON.
 
     gather.py NODE FOLDER KEY_FILE TERCET SSH...
+    gather.py --check SSH...    only tries the login
 
 SSH is the command that logs in to the node, as root or as a user whose sudo needs no password. The files are
 streamed, because Ansible's `fetch` holds a whole file in memory under sudo. Copies of encrypted directories open with KEY_FILE, which is
@@ -42,6 +43,19 @@ def digest(directory: Path) -> bytes:
     return output(["bash", str(SCRIPT), "digest", str(directory)])
 
 
+def remote_command(login: list[str], *arguments: str) -> list[str]:
+    return [*login, AS_ROOT, shlex.join(["bash", "-c", SCRIPT.read_text(), SCRIPT.name, *arguments])]
+
+
+def check_login(login: list[str]) -> None:
+    try:
+        answer = output(remote_command(login, "check")).decode(errors="replace")
+    except (GatherError, OSError) as error:
+        sys.exit(f"`{shlex.join(login)}` failed: {error}")
+    if answer != "ready\n":
+        sys.exit(f"The login prints text of its own, which would corrupt a copy: {answer!r}")
+
+
 @dataclass
 class Gatherer:
     node: str
@@ -51,7 +65,7 @@ class Gatherer:
     login: list[str]
 
     def remote(self, *arguments: str) -> list[str]:
-        return [*self.login, AS_ROOT, shlex.join(["bash", "-c", SCRIPT.read_text(), SCRIPT.name, *arguments])]
+        return remote_command(self.login, *arguments)
 
     def beside(self, suffix: str) -> Path:
         """A folder for what salvage must not read."""
@@ -119,6 +133,9 @@ def main(node: str, folder: str, key_file: str, tercet: str, *ssh: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 6:
+    if len(sys.argv) > 2 and sys.argv[1] == "--check":
+        check_login(sys.argv[2:])
+    elif len(sys.argv) < 6:
         sys.exit(__doc__)
-    main(*sys.argv[1:])
+    else:
+        main(*sys.argv[1:])
