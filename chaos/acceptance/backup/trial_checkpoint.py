@@ -79,9 +79,14 @@ def story(dir, url, env):
         for node in restored:
             restore.run(node, "--node-key-file", node_key, *(["--offload"] if node.name in CITY else []))
             assert {path.suffix for path in node.dir.glob("archive/*/*-*")} == ({".head"} if node.name in CITY else {".unit"})
-        again = ["restore", "run", restore.file, "--node", "a1", "--data-dir", restored["a1"].dir, *restore.key, "--node-key-file", node_key]
-        assert not tercet(*again, "--offload", env=backup.env)["created"]
-        assert "Repeat --offload" in tercet(*again, code=2, env=backup.env)
+        again = partial(restore.run_again, restored["a1"])
+        assert not again("--node-key-file", node_key, "--offload")["created"]
+        assert "Repeat --offload" in again("--node-key-file", node_key, code=2)
+        assert "--node-key-file" in again("--offload", code=78)
+        head = min(restored["a1"].dir.glob("archive/*/*.head"))
+        flip_bit(head)
+        assert head.name in again("--node-key-file", node_key, "--offload", code=5)
+        flip_bit(head)
         os.environ.update(env)
         restored.serve("--key-file", node_key, "--offload", url, "--single-store", "--offload-key-file", backup.key, "--keep-local-days", "0")
         assert_known(restored["a1"], original.receipts)
@@ -179,6 +184,8 @@ def serves_around_a_hole(restore, original):
         assert new.seq == receipts[-1].seq + 1
         done, said = node.command("balance", "--journal", "one", "BANK-B")
         assert done and f"{len(receipts) + 1}.00" in said, said
+        node.kill()
+        assert not restore.run_again(node)["created"], "planned holes, and what the node has added, are no damage"
 
 
 def hole(dir):

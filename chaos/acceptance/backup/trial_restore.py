@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Refused, Workers, eventually, run_tercet, wait_for
+from kit import NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Refused, Workers, eventually, flip_bit, run_tercet, wait_for
 from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
 from kit.takeover import lose_the_city
 
@@ -236,6 +236,29 @@ def drill(operator: Operator, original: Named) -> None:
     operator.run("drill", "verify", file, code=5)
 
 
+def damaged_directories(operator: Operator, dir: Path) -> None:
+    """A second run confirms no directory that has lost a part, or has one of another directory."""
+    words = ["restore", "run", "plan.json", "--node", "a1", *KEY, "--data-dir"]
+    other = dir.with_name("restored-again")
+    operator.run(*words, other)
+
+    def exchange(folder: Path) -> None:
+        shutil.rmtree(folder)
+        shutil.copytree(other / folder.name, folder)
+
+    for damage, patterns in [
+        (Path.unlink, ["archive/*/*.unit", "log/*", "index/metadata/*", "tables/*/*", "archive/*/TERMS", "TOPOLOGY"]),
+        (shutil.rmtree, ["index", "index/slabs"]),
+        (flip_bit, ["tables/*/*", "archive/*/*.unit"]),
+        (exchange, ["index", "log"]),
+    ]:
+        for pattern in patterns:
+            damaged = shutil.copytree(dir, dir.with_name("damaged-copy"))
+            damage(max(sorted(damaged.glob(pattern)), key=lambda file: file.stat().st_size))
+            assert "does not hold what the plan restores" in operator.run(*words, damaged, code=5), pattern
+            shutil.rmtree(damaged)
+
+
 def killed_restores(operator: Operator, cluster: Named) -> None:
     """A kill leaves no directory or a whole one, and the same command finishes the work."""
     dir = cluster.dir / "killed"
@@ -263,11 +286,7 @@ def killed_restores(operator: Operator, cluster: Named) -> None:
     operator.run(*words, *KEY)
     assert interrupted and list(cluster.dir.glob("killed*")) == [dir]
     operator.run(*words, "--key-file", "wrong.key", code=78)
-    for part in ("archive/*/*", "log/*"):
-        damaged = shutil.copytree(dir, cluster.dir / "damaged-copy")
-        max(damaged.glob(part), key=lambda file: file.stat().st_size).unlink()
-        assert "does not hold what the plan restores" in operator.run(*words[:-1], damaged, *KEY, code=5), part
-        shutil.rmtree(damaged)
+    damaged_directories(operator, dir)
     assert "node a1" in operator.run(*words[:4], "a2", *words[5:], *KEY, code=2)
     dir.rename(cluster["a1"].dir)
     # An empty directory, and one that is like a file system of its own.

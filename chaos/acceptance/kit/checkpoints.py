@@ -48,6 +48,9 @@ class Restore:
 
     def run(self, node, *more, code=0, warnings=None):
         shutil.rmtree(node.dir, ignore_errors=True)
+        return self.run_again(node, *more, code=code, warnings=warnings)
+
+    def run_again(self, node, *more, code=0, warnings=None):
         words = [self.file, "--node", node.name, "--data-dir", node.dir, *self.key, *more]
         return tercet("restore", "run", *words, code=code, env=self.backup.env, warnings=warnings)
 

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use tercet_storage::index::{Index, IndexError, Tables};
 use tercet_storage::mutants::Mutant;
 
-#[doc(hidden)]
-pub use self::check::copy_index;
 pub use self::check::{TablesChecked, check_tables};
+#[doc(hidden)]
+pub use self::check::{copy_index, read_index};
 pub(crate) use self::filters::bytes_of as filter_bytes_of;
 pub use self::tender::TendError;
 pub(crate) use self::tender::{Allowance, Did, Owner, Tender};

@@ -9,6 +9,8 @@ mod verify;
 
 use clap::Subcommand;
 
+pub(super) use self::directory::Directory;
+pub(super) use self::verify::check_files;
 use crate::common::exit::Failure;
 
 /// `tercet archive VERB`.
@@ -38,6 +40,6 @@ pub(crate) async fn archive(command: ArchiveCommand) -> Result<(), Failure> {
 }
 
 /// Storage logs the damage that it finds. These verbs report it themselves, and under `--json` standard error holds only JSON.
-fn unlogged<T>(work: impl FnOnce() -> T) -> T {
+pub(super) fn unlogged<T>(work: impl FnOnce() -> T) -> T {
     tracing::dispatcher::with_default(&tracing::Dispatch::none(), work)
 }

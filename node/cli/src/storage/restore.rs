@@ -45,6 +45,7 @@ use self::inherit::OldUnits;
 use self::place::Place;
 use self::plan::Plan;
 use self::planner::Planner;
+use self::recheck::Recheck;
 use self::rescue::{Rescue, Rescued};
 use self::sources::Sources;
 use self::successor::Successor;
@@ -137,8 +138,8 @@ Examples:
 Run it for each voter, as the user who runs the node. Then start them all with `tercet serve` and the plan's topology. --key-file opens the
 backup; the directory is encrypted only with --node-key-file or --node-key-command.
 
-The directory appears only when it is whole and checked. The same command can be run again, also after it was killed. Exit code 5: an object is
-damaged or missing. Exit code 78: wrong key.")]
+The directory appears only when it is whole and checked. The same command can be run again, also after it was killed: it then checks a directory
+that is already there. Exit code 5: an object, or a part of that directory, is damaged or missing. Exit code 78: wrong or missing key.")]
 pub(crate) struct RunArgs {
     /// The file that `tercet restore plan` has written
     #[arg(value_name = "PLAN")]
@@ -166,6 +167,9 @@ pub(crate) struct RunArgs {
     /// Leaves the units before the checkpoint in the backup. The node then needs `serve --offload` with that store
     #[arg(long)]
     offload: bool,
+    /// Where the index of an existing directory is copied for its check [default: the directory for temporary files]
+    #[arg(long, value_name = "DIR")]
+    scratch: Option<PathBuf>,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
@@ -275,7 +279,11 @@ fn run(args: &RunArgs) -> Result<(), Failure> {
     let (store, repository) = (sources.store()?, sources.combined(&args.keys.load())?);
     let is_new = !place::has_node(dir) && build_anew(args, &plan, (&store, &repository), &node_keys)?;
     if !is_new {
-        ensure_restored(args, &plan, &node_keys.load())?;
+        let node_keys = &node_keys.load();
+        ensure_restored(args, &plan, node_keys)?;
+        let scratch = args.scratch.as_deref();
+        Recheck { plan: &plan, topology: &topology, node_keys, may_be_offloaded: args.offload, scratch }
+            .ensure_whole(dir)?;
         place::tidy(dir)?;
     }
     let (entries, is_encrypted) = (plan.kept_and_lost().0, !key::is_plain(dir));
@@ -371,7 +379,7 @@ fn ensure_restored(args: &RunArgs, plan: &Plan, node_keys: &WrappingKeys) -> Res
     } else if !node_keys.is_empty() && key::unlock(dir, node_keys)?.is_none() {
         "it was restored without encryption".into()
     } else {
-        return recheck::ensure_whole(dir, node_keys, plan, args.offload);
+        return Ok(());
     };
     Err(Failure::input(format!(
         "--data-dir: {} is not empty: {why}; a restore needs a new or empty directory",

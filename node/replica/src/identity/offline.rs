@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FlockOperation, OFlags, RenameFlags, flock, renameat_with};
 use tercet_base::durable::{self, Access};
+use tercet_proto::topology::Topology;
 use tercet_storage::RecoveryReport;
 
 use super::file::{self, NodeFile};
@@ -32,6 +33,20 @@ pub fn epoch_of(dir: &Path) -> Result<epoch::State, IdentityError> {
     let damaged = |why| IdentityError::Damaged { dir: dir.to_path_buf(), node: node.node.clone(), why };
     let found = epoch::read(dir, node.node_id, node.incarnation).map_err(damaged)?;
     found.ok_or_else(|| damaged("its file EPOCH is missing".into()))
+}
+
+/// Checks that NODE names a node of this topology, and describes the log that was found beside it.
+///
+/// # Errors
+/// Why a start would refuse the directory.
+pub fn check_node_file(dir: &Path, topology: &Topology, log: FoundLog) -> Result<(), String> {
+    let file = read_apart(dir).map_err(|error| error.to_string())?;
+    if file.cluster_name != topology.cluster.name
+        || topology.node(&file.node).is_none_or(|node| node.id != file.node_id)
+    {
+        return Err(format!("its file NODE names node {} of cluster {}", file.node_id, file.cluster_name));
+    }
+    judge_log(Noted { store: file.store(), starts: file.starts, batch: file.batch }, Some(log)).map(drop)
 }
 
 /// Restores a lost or damaged EPOCH.

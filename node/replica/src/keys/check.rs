@@ -6,9 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
+use tercet_storage::StoreId;
 use tercet_storage::cipher::{self, Key};
 use tercet_storage::folder::{DirFolder, Folder};
-use tercet_storage::index::{Index, TableOptions};
+use tercet_storage::index::{Index, IndexError, TableOptions};
 use tercet_storage::table::{Table, TableError, TableInfo, path_of};
 
 use super::SledKeys;
@@ -72,6 +73,35 @@ pub fn copy_index(data_dir: &Path, key: Option<&Key>, scratch: &Path) -> io::Res
     let index = Index::open_keyed(&scratch.join("index"), key).map_err(io::Error::other)?;
     index.attach(cipher::folder(DirFolder::new(scratch), key), TableOptions::default()).allow_writing();
     Ok(Arc::new(index))
+}
+
+/// Opens a copy of a data directory's index in `scratch`, and reads every row. The directory's tables are attached for reading.
+/// `None`: the index is missing or damaged, or does not belong to the log with the id `store`.
+///
+/// # Errors
+/// The index cannot be copied, or the system refuses to open or read the copy.
+pub fn read_index(
+    data_dir: &Path,
+    key: Option<&Key>,
+    store: StoreId,
+    scratch: &Path,
+) -> io::Result<Option<Arc<Index>>> {
+    let original = data_dir.join("index");
+    if !original.try_exists()? {
+        return Ok(None);
+    }
+    let copy = scratch.join("index");
+    copy_dir(&original, &copy)?;
+    let scanned = Index::open_of_keyed(&copy, store, key)
+        .and_then(|index| index.scan_prefix(&[], &mut |_, _| true).map(|()| index));
+    match scanned {
+        Ok(index) if index.moved_aside().is_none() => {
+            index.attach(cipher::folder(DirFolder::new(data_dir), key), TableOptions::default());
+            Ok(Some(Arc::new(index)))
+        }
+        Ok(_) | Err(IndexError::Damaged { .. }) => Ok(None),
+        Err(error) => Err(io::Error::other(error)),
+    }
 }
 
 fn read_whole(folder: &Arc<dyn Folder>, group: u32, info: &TableInfo) -> Result<(), TableError> {

@@ -19,12 +19,12 @@ use crate::common::exit::Failure;
 use crate::common::output::progress_bar;
 
 /// A node's data directory, or any other that holds an `archive`.
-pub(super) struct Directory {
-    pub(super) path: PathBuf,
+pub(crate) struct Directory {
+    pub(crate) path: PathBuf,
     /// `None`: it is no data directory, and only its archive is read.
     pub(super) node: Option<Resting>,
     /// `None`: it is not encrypted.
-    pub(super) key: Option<Key>,
+    pub(crate) key: Option<Key>,
 }
 
 impl Directory {
@@ -54,7 +54,7 @@ impl Directory {
     }
 
     /// Takes a directory that no node uses.
-    pub(super) fn stopped(given: &Path, keys: &WrappingKeys) -> Result<Self, Failure> {
+    pub(crate) fn stopped(given: &Path, keys: &WrappingKeys) -> Result<Self, Failure> {
         let mut dir = Self::unlocked(given, keys, None)?;
         match dir.lock() {
             Ok(()) => Ok(dir),
@@ -89,7 +89,7 @@ impl Directory {
         })
     }
 
-    pub(super) fn folder(&self) -> Arc<dyn Folder> {
+    pub(crate) fn folder(&self) -> Arc<dyn Folder> {
         cipher::folder(DirFolder::new(&self.path), self.key.as_ref())
     }
 
@@ -112,11 +112,11 @@ impl Directory {
 }
 
 /// A file that is not as it should be.
-pub(super) struct Finding {
+pub(crate) struct Finding {
     pub(super) file: String,
-    pub(super) fault: &'static str,
+    pub(crate) fault: &'static str,
     /// It names the file.
-    pub(super) message: String,
+    pub(crate) message: String,
 }
 
 impl Finding {

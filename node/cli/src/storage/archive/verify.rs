@@ -3,6 +3,7 @@
 //! Invariants: nothing in the directory is changed; one damaged file does not hide another.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 use indicatif::HumanBytes;
@@ -42,10 +43,17 @@ pub(crate) struct VerifyArgs {
     json: bool,
 }
 
-pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
-    let dir = Directory::stopped(&args.dir, &args.keys.load())?;
+/// The result of [`check_files`].
+pub(crate) struct CheckedFiles {
+    archive: Arc<Archive>,
+    tables: TablesChecked,
+    pub(crate) findings: Vec<Finding>,
+}
+
+/// Reads every unit and table of a directory. The index is copied into a new folder in `scratch`.
+pub(crate) fn check_files(dir: &Directory, scratch: Option<&Path>) -> Result<CheckedFiles, Failure> {
     let archive = dir.read_only()?;
-    let mut findings = owner_findings(&dir, &archive);
+    let mut findings = owner_findings(dir, &archive);
     let mut tables = TablesChecked::default();
     if dir.node.is_some() {
         match dir.log()? {
@@ -63,7 +71,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             }
             None => findings.push(Finding::new("log", "missing", "is missing")),
         }
-        tables = checked_tables(&dir, args.scratch.as_deref())?;
+        tables = checked_tables(dir, scratch)?;
     } else {
         warn(
             "this is no whole data directory: its tables, and whether its newest units are there, are not checked",
@@ -80,7 +88,12 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         warn("some of the damage is tampering: a checksum is right, but the authentication tag is wrong");
     }
     findings.extend(tables.faults.iter().map(|message| table_finding(message)));
+    Ok(CheckedFiles { archive, tables, findings })
+}
 
+pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
+    let dir = Directory::stopped(&args.dir, &args.keys.load())?;
+    let CheckedFiles { archive, tables, findings } = check_files(&dir, args.scratch.as_deref())?;
     let totals: Vec<_> = archive.groups().into_iter().map(|group| archive.totals(group)).collect();
     let units: u64 = totals.iter().map(|totals| totals.units).sum();
     let unit_bytes: u64 = totals.iter().map(|totals| totals.file_bytes).sum();
