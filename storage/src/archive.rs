@@ -31,6 +31,7 @@ mod offload;
 mod open;
 mod read_back;
 mod reading;
+mod remains;
 mod scrub;
 mod source;
 mod store;
@@ -48,6 +49,8 @@ pub use head_file::HeadFile;
 pub use inherit::{inherit, inherited, with_holes};
 pub use job::{Progress, UnitJob};
 pub use offload::{Checked, Offload};
+#[doc(hidden)]
+pub use remains::Remains;
 pub use scrub::{Scrubbed, UnitScrub};
 pub use source::{InFolder, Source};
 pub use store::Archive;

@@ -113,9 +113,13 @@ impl Repository {
     }
 
     pub(crate) fn splice(&self, path: &str) -> Result<Spliced> {
+        self.splice_from(&self.copies, path)
+    }
+
+    pub(crate) fn splice_from(&self, stores: &[Store], path: &str) -> Result<Spliced> {
         let stored_block = cipher::stored_range(0..1).end.try_into().unwrap_or(usize::MAX);
         let mut blocks: Vec<Option<Vec<u8>>> = Vec::new();
-        for store in self.copies.iter() {
+        for store in stores {
             let Ok((stored, _)) = sift(store.get(path, None))? else { continue };
             for (number, block) in stored.chunks(stored_block).enumerate() {
                 blocks.resize(blocks.len().max(number + 1), None);

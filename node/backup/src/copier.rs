@@ -51,6 +51,8 @@ pub(crate) struct Copier<'a> {
     pub(crate) has_stored_holes: bool,
     /// Whether to check before each object that the backup is still there, so that none lands below a mount point.
     pub(crate) needs_existing: bool,
+    /// Whether a unit with holes may replace an object that offloading nodes rely on.
+    pub(crate) may_give_up_offloaded: bool,
 }
 
 impl Copier<'_> {
@@ -220,7 +222,9 @@ impl Copier<'_> {
         };
         let (group, first, last) = piece.place();
         let built = previous.map(|previous| self.build(group, first, last, previous, 0)).transpose();
-        if let (Err(BackupError::Source(_)), Piece::Unit(_, unit)) = (&built, piece) {
+        if let (Err(BackupError::Source(_)), Piece::Unit(_, unit)) = (&built, piece)
+            && (self.may_give_up_offloaded || self.log.offloaded(group).suspects.is_empty())
+        {
             let before = self.written.units;
             if self.store_with_holes(group, unit)?.is_some() {
                 self.repaired

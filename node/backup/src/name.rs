@@ -39,7 +39,9 @@ pub(crate) fn range(text: &str) -> Option<(u64, u64)> {
 
 /// Ranges of records, for people.
 pub fn name_records(lost: &[RangeInclusive<u64>]) -> String {
-    let ranges: Vec<_> = lost.iter().map(|range| format!("{} to {}", range.start(), range.end())).collect();
+    let runs = lost.chunk_by(|earlier, later| earlier.end().checked_add(1) == Some(*later.start()));
+    let ranges: Vec<_> =
+        runs.map(|run| format!("{} to {}", run[0].start(), run[run.len() - 1].end())).collect();
     format!("the records {}", ranges.join(", "))
 }
 

@@ -4,6 +4,7 @@
 //! offloaded is looked for in others; an object is missing only while the rest of
 //! that backup is there; with a time limit, a call ends in time even if the network or a mounted directory hangs.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use tercet_storage::GroupId;
-use tercet_storage::archive::{Cluster, Object, Source, UnitId, UnitStore, inherited};
+use tercet_storage::archive::{Cluster, Object, Source, UnitId, UnitInfo, UnitStore, inherited};
 use tercet_storage::cipher::WrappingKeys;
 
 use crate::error::{BackupError, Fault};
@@ -158,6 +159,34 @@ impl Backup {
         Some(plain)
     }
 
+    /// See [`UnitStore::read_damaged`]. A restored cluster's unit may also be in the backup of its original.
+    fn read_damaged(&self, group: GroupId, unit: &Unit) -> Result<Vec<Vec<u8>>, BackupError> {
+        let own = (self.whose)();
+        // A node's credentials need not allow this listing.
+        let clusters: BTreeSet<_> =
+            self.store.clusters().unwrap_or_default().into_iter().chain(own).collect();
+        let mut objects = Vec::new();
+        for cluster in clusters {
+            let is_own = Some(cluster) == own;
+            let repository = match Repository::find(&self.store, cluster, &self.keys) {
+                Ok(Some(repository)) => repository,
+                Err(error) if is_own || matches!(error, BackupError::Store(_)) => return Err(error),
+                // The store may also hold the backups of unrelated clusters, which have other keys.
+                Ok(None) | Err(_) => continue,
+            };
+            if repository.exists(unit.name(group))? {
+                objects.push(
+                    repository
+                        .splice_from(std::slice::from_ref(&self.store), &repository.path(unit.name(group)))?
+                        .plain,
+                );
+            } else if has_held(&repository, group, unit, is_own)? {
+                objects.push(Vec::new());
+            }
+        }
+        Ok(objects)
+    }
+
     fn open(&self, group: GroupId, unit: &Unit) -> io::Result<Plain> {
         // A restored cluster's units wait for its first backup.
         if lock(&self.original).is_some() && self.repository().is_err() {
@@ -172,6 +201,26 @@ impl Backup {
             io::Error::new(kind, error)
         }))
     }
+}
+
+/// Whether a backup has a point that needs this unit. A backup that is still being filled has not lost what it lacks. That of another
+/// cluster may hold another history, so its checkpoint must also name the unit.
+fn has_held(repository: &Repository, group: GroupId, unit: &Unit, is_own: bool) -> Result<bool, BackupError> {
+    for epoch in repository.epochs()? {
+        let Some(point) = repository.newest_good_point(epoch)?.0 else { continue };
+        let newest_unit = point.groups.get(group as usize).and_then(|end| end.unit);
+        if newest_unit.is_none_or(|newest| newest.last < unit.last) {
+            continue;
+        }
+        if is_own
+            || repository
+                .newest_checkpoint(epoch, group)?
+                .is_some_and(|checkpoint| checkpoint.units.contains(unit))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Gives up requests. The limit follows the store's speed, so one that is only slow can still be read.
@@ -252,6 +301,13 @@ impl UnitStore for Reader {
         let unit = Unit { first: *records.start(), last: *records.end(), id };
         self.ask(PROBE_BYTES, move |backup| Ok(backup.open_inherited(group, &unit).is_some()))
             .unwrap_or(false)
+    }
+
+    fn read_damaged(&self, unit: &UnitInfo) -> io::Result<Vec<Vec<u8>>> {
+        let UnitInfo { group, first, last, id, payload_bytes, .. } = *unit;
+        let unit = Unit { first, last, id: id.ok_or(ErrorKind::NotFound)? };
+        let bytes = usize::try_from(payload_bytes).map_err(io::Error::other)?.max(PROOF_BYTES);
+        self.ask(bytes, move |backup| backup.read_damaged(group, &unit).map_err(io::Error::other))
     }
 
     fn open_offloaded(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object> {

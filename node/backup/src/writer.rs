@@ -17,7 +17,7 @@ use crate::error::{BackupError, Damage, Fault, Result, sift};
 use crate::keyring::Keyring;
 use crate::keys::{Keys, Wrappers};
 use crate::live::{Log, View};
-use crate::name::{ClusterId, PointName};
+use crate::name::{ClusterId, PointName, name_records};
 use crate::point::{Holes, Piece, Point};
 use crate::records::Follow;
 use crate::repository::Repository;
@@ -64,6 +64,7 @@ pub struct Writer {
     scrubber: Scrubber,
     /// Whether it only continues a backup, and never begins one.
     needs_existing: bool,
+    may_give_up_offloaded: bool,
     refills: u64,
 }
 
@@ -84,6 +85,7 @@ impl Writer {
             unbridged: Vec::new(),
             scrubber: Scrubber::default(),
             needs_existing: false,
+            may_give_up_offloaded: false,
             refills: 0,
         }
     }
@@ -118,6 +120,14 @@ impl Writer {
     #[must_use]
     pub fn needing_existing(self, needs_existing: bool) -> Self {
         Self { needs_existing, ..self }
+    }
+
+    /// With `true`, a damaged or missing object of an offloaded unit is replaced by the nodes' unit with holes. Otherwise it is
+    /// reported as damage, because an operator may still be able to put it back.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn giving_up_offloaded(self, may_give_up_offloaded: bool) -> Self {
+        Self { may_give_up_offloaded, ..self }
     }
 
     /// How often it has found its store empty, and has begun to fill it again.
@@ -287,6 +297,7 @@ impl Writer {
             repaired: Vec::new(),
             has_stored_holes: false,
             needs_existing: self.needs_existing,
+            may_give_up_offloaded: self.may_give_up_offloaded,
         };
         let mut given_up_us = Vec::new();
         let mut damage = if is_repair { repair_all(&mut copier, &mut given_up_us)? } else { Vec::new() };
@@ -343,6 +354,11 @@ impl Writer {
         self.unbridged =
             if is_due || copier.has_stored_holes { repository.unbridged(&point)? } else { Vec::new() };
         damage.extend(self.unbridged.iter().cloned());
+        if copier.has_stored_holes {
+            warnings.extend(repository.holes(&point)?.iter().map(|Holes { group, lost, .. }| {
+                format!("group {group}: {} are lost on every node, so the backup lacks them; a restore needs --partial", name_records(lost))
+            }));
+        }
         let is_whole = damage.is_empty();
         // A repair has looked at all of that.
         if is_due && !is_repair {

@@ -77,10 +77,15 @@ impl Archive {
 
     /// Refuses the head of an object that cannot stand for the unit.
     pub(super) fn ensure_stands_for(&self, unit: &Unit, head: &Head) -> Result<(), Miss> {
+        // A unit that has a hole here is backed up with it.
+        let has_new_hole = head.blocks.iter().filter(|block| block.is_hole()).any(|hole| {
+            let covers = |lost: &RangeInclusive<u64>| lost.contains(&hole.first) && lost.contains(&hole.last);
+            unit.fault != Some(Fault::Hole) || !unit.lost.iter().any(covers)
+        });
         let is_other =
             head.last != unit.info.last || Some(head.id) != unit.info.id || head.terms != unit.terms;
         let fault = self.misfit(unit, &head.start).or(is_other.then_some(Fault::OtherId));
-        let fault = fault.or(head.blocks.iter().any(Block::is_hole).then_some(Fault::Hole));
+        let fault = fault.or(has_new_hole.then_some(Fault::Hole));
         fault.map_or(Ok(()), |fault| Err(Miss::Damaged(format!("it {fault}"), None)))
     }
 
@@ -209,7 +214,7 @@ impl Archive {
         self.fetch_any(&unit, twice).map_err(|why| why.at(group, first))
     }
 
-    fn stored_unit(&self, group: GroupId, index: u64) -> Result<Unit, ArchiveError> {
+    pub(super) fn stored_unit(&self, group: GroupId, index: u64) -> Result<Unit, ArchiveError> {
         let unit = self.catalog(group, |catalog| catalog.at(index).filter(|unit| !unit.is_gap()).cloned());
         unit.ok_or(ArchiveError::Unreadable { group, index })
     }

@@ -168,7 +168,8 @@ impl Offload {
     pub fn finish(self, ended_us: i64) -> Result<UnitInfo, ArchiveError> {
         let Self { archive, unit, heads, .. } = self;
         archive.claimed()?;
-        let is_checked = heads.len() == archive.attached().len();
+        let is_checked =
+            heads.len() == archive.attached().len() && heads.iter().all(|head| head.holes().is_empty());
         let is_intact = archive.update(&unit, |unit| unit.fault.is_none()).ok_or(ArchiveError::Changed)?;
         let mut heads = heads.into_iter();
         let Some(head) = heads.next().filter(|_| is_checked && is_intact) else {

@@ -48,6 +48,12 @@ pub trait UnitStore: Send + Sync {
     fn ensure_distinct(&self, _group: GroupId, _records: RangeInclusive<u64>, _id: UnitId) -> io::Result<()> {
         Ok(())
     }
+    /// Reads each of its objects of a unit whole, with zeros in place of damaged bytes. An object that it has held and lost is empty,
+    /// and there is none if it has never held the unit. It fails if an object may be intact, but cannot be read now.
+    #[doc(hidden)]
+    fn read_damaged(&self, _unit: &UnitInfo) -> io::Result<Vec<Vec<u8>>> {
+        Err(ErrorKind::Unsupported.into())
+    }
 }
 
 /// An object that is missing or damaged.
@@ -190,6 +196,12 @@ impl Attached {
         let open = if unit.is_offloaded { UnitStore::open_offloaded } else { UnitStore::open };
         let object = open(&*self.store, unit.group, records, id)?;
         Ok(Arc::new(Counted { object, reads: self.reads.clone() }))
+    }
+
+    /// See [`UnitStore::read_damaged`]. A failure may concern only this object, so the store stays in use.
+    pub(super) fn read_damaged(&self, unit: &UnitInfo) -> io::Result<Vec<Vec<u8>>> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.store.read_damaged(unit)
     }
 
     /// Whether it counts as one more copy of a unit. One that does not can still be read.

@@ -164,10 +164,13 @@ fn warnings(status: &v1::NodeStatus, pinning: Option<u32>) -> Vec<String> {
     for group in &status.groups {
         let (number, Some(archive)) = (group.group, &group.archive) else { continue };
         for damage in &archive.damage {
-            let remedy = if damage.fault == Fault::Hole.name() {
+            let remedy = if damage.fault == Fault::Hole.name() && !status.offload_stores.is_empty() {
+                "they are lost in every store, too: put the unit's object back, or use `tercet archive repair` with another backup"
+            } else if damage.fault == Fault::Hole.name() {
                 "`tercet archive repair` can take them from an older directory"
             } else if damage.fault == Fault::Stores.name() {
-                "it is repaired from a node that still has it, or when its object is put back"
+                "it is repaired from a node that still has it, or when its object is put back; it gets a hole once every voter and \
+                 every store confirms the loss"
             } else {
                 "it is repaired from the other nodes"
             };

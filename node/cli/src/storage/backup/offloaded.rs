@@ -22,11 +22,16 @@ fn first_index(text: &str) -> Option<u64> {
     text.split([' ', '/']).find_map(|word| word.split_once('-')?.0.parse().ok())
 }
 
+/// The number of oldest units among which the offloaded ones are. A unit with a hole stays on its node, however old it is.
+fn offloaded_prefix(archive: &v1::ArchiveStatus) -> u64 {
+    archive.offloaded_units + archive.holes
+}
+
 /// What is offloaded of a group. A suspect may be another group's, which costs at most one needless read.
 pub(super) fn offloaded(answers: &[Answer], group: GroupId) -> Offloaded {
     let mut found = Offloaded::default();
     for (status, archive) in archives(answers, group) {
-        found.units = found.units.max(archive.offloaded_units);
+        found.units = found.units.max(offloaded_prefix(archive));
         let findings = status.offload_stores.iter().flat_map(|store| &store.findings);
         let files = archive.damage.iter().map(|damage| &damage.file);
         found.suspects.extend(findings.chain(files).filter_map(|text| first_index(text)));
@@ -38,7 +43,7 @@ pub(super) fn offloaded(answers: &[Answer], group: GroupId) -> Offloaded {
 /// A single run covers all units, because the nodes may offload them long before the next run.
 pub(super) fn units_to_cover(answers: &[Answer], group: GroupId, is_single_run: bool) -> u64 {
     let needed = |archive: &v1::ArchiveStatus| {
-        if is_single_run || archive.damaged_units > 0 { archive.units } else { archive.offloaded_units }
+        if is_single_run || archive.damaged_units > 0 { archive.units } else { offloaded_prefix(archive) }
     };
     archives(answers, group).map(|(_, archive)| needed(archive)).max().unwrap_or(0)
 }

@@ -166,6 +166,7 @@ impl Runner {
             url: store.url().to_owned(),
             writer: Writer::new(store.clone(), keys.clone(), CUTS)
                 .with_agreed_time()
+                .giving_up_offloaded(args.repair)
                 .needing_existing(args.existing),
             reported_refills: 0,
             store,

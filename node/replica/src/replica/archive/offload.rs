@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use tercet_storage::archive::{Archive, Checked, Offload, UnitInfo};
+use tercet_storage::archive::{Archive, ArchiveError, Checked, Offload, UnitInfo};
 use tokio::time::{Instant, sleep};
 
 use super::job::{self, Failure, Pace};
@@ -177,21 +177,26 @@ impl Offloader<'_> {
         Some(stepped)
     }
 
-    /// Fetches the offloaded units that are young enough to be here, the newest first, while the disk has room.
+    /// Fetches the offloaded units that are young enough to be here, the newest first, while the disk has room. A unit that
+    /// cannot be read does not hold up the older ones.
     async fn bring_home(&mut self, group: u32) {
         let (replica, archive) = (self.replica, self.archive);
-        while let Some(unit) = archive.last_offloaded(group).and_then(|last| archive.unit_at(group, last)) {
-            let is_young = self.place_of(&unit).await.is_some_and(|(_, place)| place == Place::Here);
+        for unit in archive.units(group).into_iter().rev().filter(|unit| unit.is_offloaded) {
+            let Some((_, place)) = self.place_of(&unit).await else { continue };
+            if place != Place::Here || !archive.reaches_a_store() || replica.space(archive).is_short() {
+                return;
+            }
             // Its repair brings a damaged one home.
             let is_damaged =
-                || archive.damage().iter().any(|damage| damage.group == group && damage.first == unit.first);
-            if !is_young || !archive.reaches_a_store() || replica.space(archive).is_short() || is_damaged() {
-                return;
+                archive.damage().iter().any(|damage| damage.group == group && damage.first == unit.first);
+            if is_damaged || !archive.is_offloaded(group, unit.first) {
+                continue;
             }
             let within = archive.clone();
             let begin = move || within.rebuild(group, unit.first, None, CUTS);
             let fetched = job::run(replica, archive, Pace::Half, begin).await;
-            if !self.tell(&unit, "unit_fetched", "is fetched again", fetched) {
+            let is_unreadable = matches!(fetched, Err(Failure::Archive(ArchiveError::Log(_))));
+            if !self.tell(&unit, "unit_fetched", "is fetched again", fetched) && !is_unreadable {
                 return;
             }
         }

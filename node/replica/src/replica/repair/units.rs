@@ -5,7 +5,8 @@
 //! that the rest of the unit can be copied to a new node.
 //!
 //! Invariants: a record is taken only with its known term, or from a log that matches this one beyond it; a unit gets a hole only if
-//! every other voter and every store says that it lacks those records, and never while it is offloaded;
+//! every other voter and every store says that it lacks those records, and an offloaded one only after the intact blocks
+//! of its objects were collected;
 //! what is lost is asked for again, and a hole is filled like any other damage.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_storage::archive::{Archive, ArchiveError, Damage, Fault, Progress};
+use tercet_storage::archive::{Archive, ArchiveError, Damage, Fault, Progress, Remains};
 use tercet_storage::{LogPoint, LogRecord, SegmentLog};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -45,6 +46,8 @@ enum Halt {
     NotFound(u64),
     #[error("the disk has no room for it")]
     NoRoom,
+    #[error("the reading of its objects was interrupted")]
+    Interrupted,
     #[error(transparent)]
     Archive(#[from] ArchiveError),
 }
@@ -124,6 +127,8 @@ async fn attempt(sources: &mut Sources<'_>, damage: &Damage, known: &mut Known) 
 async fn rebuild(sources: &mut Sources<'_>, archive: &Arc<Archive>, damage: &Damage) -> Result<usize, Halt> {
     let mut job = wait_for(|| archive.rebuild(damage.group, damage.first, None, CUTS))?;
     let (mut fetched, mut hole) = (0, None);
+    let mut may_have_remains = archive.has_stores();
+    let mut remains = None;
     loop {
         if !sources.replica.has_room_for_units(archive) {
             return Err(Halt::NoRoom);
@@ -131,10 +136,14 @@ async fn rebuild(sources: &mut Sources<'_>, archive: &Arc<Archive>, damage: &Dam
         match wait_for(|| job.step())? {
             Progress::Done(_) => return hole.map_or(Ok(fetched), |first| Err(Halt::NotFound(first))),
             Progress::Working => tokio::task::yield_now().await,
-            Progress::Needs(range) => match sources.fetch(damage, range.clone()).await {
+            Progress::Needs(range) => match sources.fetch(damage, range.clone(), remains.as_ref()).await {
                 Fetched::Records(records) => {
                     fetched += records.len();
                     wait_for(|| job.supply(&records))?;
+                }
+                Fetched::Nowhere { .. } if may_have_remains => {
+                    may_have_remains = false;
+                    remains = collect_remains(archive, damage).await?;
                 }
                 Fetched::Nowhere { through } => {
                     if hole.is_none() && !wait_for(|| keep_damaged(archive, damage)) {
@@ -149,11 +158,24 @@ async fn rebuild(sources: &mut Sources<'_>, archive: &Arc<Archive>, damage: &Dam
     }
 }
 
+/// Downloads the intact blocks of a unit's objects, which ordinary reads miss if an end of the object is damaged. Only an offloaded
+/// unit must wait for them: the stores need not have any other.
+async fn collect_remains(archive: &Arc<Archive>, damage: &Damage) -> Result<Option<Remains>, Halt> {
+    let Damage { group, first, is_offloaded, .. } = *damage;
+    let archive = archive.clone();
+    match run_blocking(move || archive.remains(group, first)).await.map_err(|_| Halt::Interrupted)? {
+        Ok(remains) => Ok(Some(remains)),
+        Err(error) if is_offloaded => Err(error.into()),
+        Err(_) => Ok(None),
+    }
+}
+
 /// Keeps a damaged file as `PATH.bad` before a hole replaces it: it may have the last bytes of those records, or merely lack a
-/// permission. False: it cannot be kept.
+/// permission. The head file of an offloaded unit has no such bytes. False: it cannot be kept.
 fn keep_damaged(archive: &Archive, damage: &Damage) -> bool {
     let path = damage.path();
     damage.fault == Fault::Hole
+        || damage.is_offloaded
         || match archive.folder().link(&path, &format!("{path}.bad")) {
             Ok(()) => true,
             Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists),
@@ -202,7 +224,7 @@ impl<'a> Sources<'a> {
     async fn nothing_of(&mut self, damage: &Damage) -> Option<u64> {
         for index in damage.lost.iter().flat_map(|lost| [*lost.start(), *lost.end()]) {
             let has_term = self.replica.log().point(damage.group, index).is_some();
-            match self.fetch(damage, index..=index).await {
+            match self.fetch(damage, index..=index, None).await {
                 Fetched::Records(_) => return None,
                 Fetched::Nowhere { .. } if damage.fault != Fault::Hole && has_term => return None,
                 Fetched::Nowhere { .. } | Fetched::Unknown => {}
@@ -211,7 +233,13 @@ impl<'a> Sources<'a> {
         damage.lost.first().map(|lost| *lost.start())
     }
 
-    async fn fetch(&mut self, damage: &Damage, range: RangeInclusive<u64>) -> Fetched {
+    /// Asks the own log, the stores and the peers. `remains` answers in place of the stores.
+    async fn fetch(
+        &mut self,
+        damage: &Damage,
+        mut range: RangeInclusive<u64>,
+        remains: Option<&Remains>,
+    ) -> Fetched {
         let (replica, group, first) = (self.replica, damage.group, *range.start());
         let log = replica.log();
         let point = |index| log.archive()?.point(group, index);
@@ -222,11 +250,19 @@ impl<'a> Sources<'a> {
             return Fetched::Records(own);
         }
         let mut may_give_up = !damage.is_offloaded;
-        if let Some(archive) = log.archive().filter(|archive| archive.has_stores()).cloned() {
+        if let Some(remains) = remains {
+            if let Some(records) = remains.read(first) {
+                return Fetched::Records(records);
+            }
+            if let Some(intact) = remains.next_intact(first + 1) {
+                range = first..=(intact - 1).min(*range.end());
+            }
+            may_give_up = true;
+        } else if let Some(archive) = log.archive().filter(|archive| archive.has_stores()).cloned() {
             let wanted = first..range.end() + 1;
             match run_blocking(move || archive.read_stored(group, wanted)).await {
                 Ok(Ok(records)) if !records.is_empty() => return Fetched::Records(records),
-                Ok(Err(ArchiveError::Unreadable { .. })) => {}
+                Ok(Err(ArchiveError::Unreadable { .. })) => may_give_up = true,
                 _ => may_give_up = false,
             }
         }
