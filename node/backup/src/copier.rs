@@ -12,7 +12,7 @@ use tercet_storage::cipher::{self, Key};
 
 use crate::check::Tails;
 use crate::error::{BackupError, Damage, Result, sift};
-use crate::live::{Log, View, fingerprint};
+use crate::live::{LOST_CRC, Log, View, fingerprint};
 use crate::name::Unit;
 use crate::point::{GroupPoint, Piece, Point, Tail, add_unit, check_of, merge};
 use crate::records::Follow;
@@ -83,7 +83,7 @@ impl Copier<'_> {
             let (open, previous) = unit.map_or((0, UnitId::NONE), |unit| (unit.last + 1, unit.id));
             let next = tails.last().map_or(open, |tail| tail.last + 1);
             if next > last.index {
-                let (_, last_crc) = fingerprint(self.log, group, last.index)?;
+                let last_crc = self.last_crc(group, last.index, unit)?;
                 return Ok(GroupPoint { last, tally, unit, tails, last_crc, units_sum });
             }
             let known = self
@@ -130,6 +130,18 @@ impl Copier<'_> {
                 (unit, units_sum) = (Some(built), add_unit(units_sum, &built, bytes));
             }
             tails.clear();
+        }
+    }
+
+    /// The CRC of a point's last record. In an idle group, that record may lie in a hole of the `newest` unit.
+    fn last_crc(&mut self, group: GroupId, index: u64, newest: Option<Unit>) -> Result<u32> {
+        match (fingerprint(self.log, group, index), newest) {
+            (Err(BackupError::Source(_)), Some(unit))
+                if unit.last == index && self.repository.marked_units(group)?.contains(&unit) =>
+            {
+                Ok(LOST_CRC)
+            }
+            (found, _) => Ok(found?.1),
         }
     }
 

@@ -6,6 +6,9 @@ use crate::error::{BackupError, Result};
 use crate::name::{ClusterId, EpochName, Unit};
 use crate::point::GroupPoint;
 
+/// Stands for the CRC of a point's last record if that record is lost.
+pub(crate) const LOST_CRC: u32 = 0;
+
 /// A cluster, as it was found when a round began.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
@@ -65,6 +68,14 @@ pub(crate) fn fingerprint(log: &mut dyn Log, group: GroupId, index: u64) -> Resu
 impl GroupPoint {
     /// Whether a log has this point's last record, and so all records before it.
     pub fn is_part_of(&self, log: &mut dyn Log, group: GroupId) -> Result<bool> {
+        // The nodes may have regained a record that was lost when the point was written.
+        if self.last_crc == LOST_CRC
+            && self.tails.is_empty()
+            && self.unit.is_some()
+            && log.unit_at(group, self.last.index)? == self.unit
+        {
+            return Ok(true);
+        }
         match fingerprint(log, group, self.last.index) {
             // The record may lie in a hole. The id of its unit stands for it.
             Err(BackupError::Source(_))

@@ -96,6 +96,18 @@ fn a_point_with_a_hole_is_whole_only_with_a_checkpoint_behind_it() {
 }
 
 #[test]
+fn a_backup_begins_while_the_last_record_is_lost_and_goes_on_when_it_is_back() {
+    let ((_, store), mut history) = (Memory::store(), History::new());
+    let mut writer = writer(&store);
+    history.append(0, 39);
+    history.lost = Some(history.units(0)[1]);
+    assert_eq!(round(&mut writer, &mut history).unwrap().point.groups[0].last.index, 39);
+    history.lost = None;
+    history.append(0, 5);
+    assert_eq!(round(&mut writer, &mut history).unwrap().point.groups[0].last.index, 44);
+}
+
+#[test]
 fn a_repair_keeps_the_object_that_a_hole_replaces_and_fills_the_hole_when_the_nodes_can() {
     let (memory, store) = Memory::store();
     let mut history = fill_with_checkpoints(&store);
