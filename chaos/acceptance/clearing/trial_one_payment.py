@@ -12,6 +12,7 @@ from kit.delivery import A, B, C
 from kit.held_payments import UETRS, Switch
 from kit.iso_messages import agent, wrap
 from kit.recovery import Clerk
+from kit.relay import FailingRelay
 from kit.settlement import pay
 
 UETR = UETRS["parts"]
@@ -54,10 +55,10 @@ def amended_journal(cluster, dir):
     j.refund(0, "R1")
     wait_for("the raise", lambda: cluster["a1"].command("level", "raise")[0])
     cluster.raised()
-    assert "tercet journal amend --journal old --unique-references" in j.tercet("status", own=False)[0]
+    wait_for("the warning", lambda: "tercet journal amend --journal old --unique-references" in j.tercet("status", own=False)[0])
     for _ in range(2):
         j.tercet("journal", "amend", "--unique-references")
-        assert json.loads(j.tercet("status", "--json", own=False)[0])["journals_without_payment_rules"] == []
+        wait_for("an empty list", lambda: json.loads(j.tercet("status", "--json", own=False)[0])["journals_without_payment_rules"] == [])
     assert len(j.booked("AMENDMENT")) == 2
     assert "KEY_CONFLICT" in j.refund(1, "R1", code=3)
     j.refund(1, "R2")
@@ -112,11 +113,20 @@ def senders_words(cluster, dir):
     assert "<OrgnlMsgNmId>pacs.008.001.13<" in j.delivered(A)
 
 
+def unlisted_journals(cluster, dir):
+    """Without the list of journals, `status` says that it does not know which of them lack the payment rules."""
+    j = House(cluster["a1"], dir, "unlisted")
+    for hangs in (False, True):
+        with FailingRelay(cluster["a1"], "ListJournals", hangs=hangs) as j.node:
+            assert json.loads(j.tercet("status", "--json", own=False)[0])["journals_without_payment_rules"] is None
+            assert "it is unknown whether a journal lacks the payment rules" in j.tercet("status", own=False)[0]
+
+
 def commands(dir):
     with Cluster(dir / "cluster", start=False) as cluster:
         cluster.start_all("--form-level", "4").whole()
         wait_for("level 4", lambda: all(node.levels().level == 4 for node in cluster))
-        for story in (amended_journal, final_rejection, fees, batches, senders_words):
+        for story in (amended_journal, final_rejection, fees, batches, senders_words, unlisted_journals):
             story(cluster, dir)
 
 

@@ -56,7 +56,7 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), Failure> {
     let (views, outdated) = tokio::join!(ask_all(&client, topology.nodes), outdated_journals(&client));
     if args.json {
         let mut value = to_value(&views)?;
-        value["journals_without_payment_rules"] = json!(outdated);
+        value["journals_without_payment_rules"] = json!(outdated.ok());
         return print(&value.to_string());
     }
     let first = if topology.level < PAYMENT_RULES.into() { "once the cluster is at level 5, " } else { "" };
@@ -66,17 +66,24 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), Failure> {
 twice in one request, can be paid twice; {first}run `tercet journal amend --journal {name} --unique-references`"
         )
     };
-    print(&(describe(&views) + &String::from_iter(outdated.iter().map(line)) + &advice))
+    let journals = match outdated {
+        Ok(names) => names.iter().map(line).collect(),
+        Err(why) => {
+            format!("\nnote: it is unknown whether a journal lacks the payment rules: {}", printable(&why))
+        }
+    };
+    print(&format!("{}{journals}{advice}", describe(&views)))
 }
 
-/// The journals whose unique references lack the rules of level 5. Empty, too, if the caller may not list journals, or no node does so soon.
-async fn outdated_journals(client: &Client) -> Vec<String> {
-    let listed = tokio::time::timeout(JOURNALS_TIMEOUT, client.list_journals(v1::Consistency::Local)).await;
-    let journals = listed.into_iter().flatten().flatten();
-    journals
-        .filter(|it| it.unique_references_from > 0 && it.payment_rules_from == 0)
-        .map(|it| it.name)
-        .collect()
+/// The journals whose unique references lack the rules of level 5, or the reason why they are unknown.
+async fn outdated_journals(client: &Client) -> Result<Vec<String>, String> {
+    let journals = tokio::time::timeout(JOURNALS_TIMEOUT, client.list_journals(v1::Consistency::Local))
+        .await
+        .map_err(|_| format!("the journals were not listed within {} s", JOURNALS_TIMEOUT.as_secs()))?
+        .map_err(|error| format!("the journals cannot be listed: {error}"))?;
+    let outdated =
+        journals.into_iter().filter(|it| it.unique_references_from > 0 && it.payment_rules_from == 0);
+    Ok(outdated.map(|it| it.name).collect())
 }
 
 /// The table, a line for each group's leader, and the nodes' warnings.

@@ -1,0 +1,42 @@
+"""A gRPC endpoint in front of a node, at which chosen calls fail."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+
+
+class FailingRelay(grpc.GenericRpcHandler):
+    """Passes unary calls on, except those of `method` whose request contains `containing`. Those fail, or with `hangs` get no answer."""
+
+    def __init__(self, node, method, containing=b"", hangs=False):
+        self.method, self.containing, self.hangs = method, containing, hangs
+        self.stopped = threading.Event()
+        self.channel = grpc.insecure_channel(node.endpoint)
+        self.server = grpc.server(ThreadPoolExecutor(8), [self])
+        self.endpoint = f"127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
+
+    def __enter__(self):
+        self.server.start()
+        return self
+
+    def __exit__(self, *_):
+        self.stopped.set()
+        self.server.stop(None).wait()
+        self.channel.close()
+
+    def service(self, call):
+        def answer(request, context):
+            if call.method.endswith("Topology"):
+                return b""  # A client that learns the nodes' addresses would bypass the relay.
+            if call.method.endswith(self.method) and self.containing in request:
+                if self.hangs:
+                    self.stopped.wait()
+                context.abort(grpc.StatusCode.UNIMPLEMENTED, "the relay fails this call")
+            try:
+                return self.channel.unary_unary(call.method)(request)
+            except grpc.RpcError as error:
+                context.set_trailing_metadata(error.trailing_metadata())
+                return context.abort(error.code(), error.details())
+
+        return grpc.unary_unary_rpc_method_handler(answer)
