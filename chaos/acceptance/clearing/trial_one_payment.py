@@ -122,11 +122,21 @@ def unlisted_journals(cluster, dir):
             assert "it is unknown whether a journal lacks the payment rules" in j.tercet("status", own=False)[0]
 
 
+def unknown_fee_mark(cluster, dir):
+    """A failed look-up of the mark is not taken for an account that collects no fees."""
+    j = House(cluster["a1"], dir, "marks")
+    declare = ("account", "declare", "FEES", "--role", "internal")
+    assert "fees" not in "".join(j.tercet(*declare))
+    assert "it collects fees" in j.tercet(*declare, "--fees")[0]
+    with FailingRelay(cluster.leader(), "GetAccount", containing=b"tercet-fees:") as j.node:
+        assert "it is unknown whether FEES collects fees" in j.tercet(*declare)[1]
+
+
 def commands(dir):
     with Cluster(dir / "cluster", start=False) as cluster:
         cluster.start_all("--form-level", "4").whole()
         wait_for("level 4", lambda: all(node.levels().level == 4 for node in cluster))
-        for story in (amended_journal, final_rejection, fees, batches, senders_words, unlisted_journals):
+        for story in (amended_journal, final_rejection, fees, batches, senders_words, unlisted_journals, unknown_fee_mark):
             story(cluster, dir)
 
 

@@ -2,6 +2,7 @@
 
 use tercet_clearing::records::{Tie, fee_marking};
 use tercet_proto::client::Client;
+use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Status;
 
@@ -9,7 +10,7 @@ use super::Which;
 use super::show::limits_text;
 use crate::common::exit::Failure;
 use crate::common::once;
-use crate::common::output::printable;
+use crate::common::output::{printable, warn};
 
 pub(super) async fn report(
     (client, journal): (&Client, &v1::Journal),
@@ -27,9 +28,15 @@ pub(super) async fn report(
     };
     let (role, status) =
         (rule.role().as_str_name().to_lowercase(), rule.status().as_str_name().to_lowercase());
-    let collects_fees = client.account(&which.journal, &fee_marking(&which.account)).await.is_ok();
-    let by = format!("by seq {} of {}", receipt.seq, printable(&which.journal));
-    let by = if collects_fees { format!("it collects fees; {by}") } else { by };
+    let mut by = format!("by seq {} of {}", receipt.seq, printable(&which.journal));
+    match client.account(&which.journal, &fee_marking(&which.account)).await {
+        Ok(_) => by.insert_str(0, "it collects fees; "),
+        Err(error) if once::is_refused_as(&error, Reason::AccountNotFound) => {}
+        // The change itself is booked, so the command still succeeds.
+        Err(error) => {
+            warn(&printable(&format!("it is unknown whether {} collects fees: {error}", which.account)))
+        }
+    }
     let state = if let Some((tie, name)) = Tie::of(&rule) {
         let relation = if tie == Tie::Alias { "is another name of" } else { "may send for" };
         format!("{} {relation} {}; {by}", printable(name), printable(&rule.participant))
