@@ -132,11 +132,28 @@ def unknown_fee_mark(cluster, dir):
         assert "it is unknown whether FEES collects fees" in j.tercet(*declare)[1]
 
 
+def split_fee(cluster, dir):
+    """An entry that credits a fee account and an account of no bank may be a fee or a payment. Neither can be paid again."""
+    switch = "SWITCNBJ"
+    split = entry((A, -3_00), (switch, 2_00), ("tax", 1_00))
+    row = f"id,date,from,to,amount,currency,uetr\nT-fee,{DAY},{A},{switch},2.00,CNY,{UETR}\n"
+    plain, unique, file_first = (kind(cluster["a1"], dir, f"split-{at}") for at, kind in enumerate((Switch, House, House)))
+    for j in (plain, unique, file_first):
+        j.tercet("account", "declare", switch, "--role", "position", "--participant", switch, "--fees")
+    for j in (plain, unique):
+        j.append(split)
+        assert "RJCT AM05" in j.tercet("import", j.save("fee.csv", row), code=6)[1]
+    for account in (switch, "tax"):
+        assert "KEY_CONFLICT" in unique.append(entry((A, -1_00), (account, 1_00)), code=3)
+    file_first.tercet("import", file_first.save("fee.csv", row))
+    assert "KEY_CONFLICT" in file_first.append(split, code=3)
+
+
 def commands(dir):
     with Cluster(dir / "cluster", start=False) as cluster:
         cluster.start_all("--form-level", "4").whole()
         wait_for("level 4", lambda: all(node.levels().level == 4 for node in cluster))
-        for story in (amended_journal, final_rejection, fees, batches, senders_words, unlisted_journals, unknown_fee_mark):
+        for story in (amended_journal, final_rejection, fees, batches, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
             story(cluster, dir)
 
 

@@ -177,6 +177,11 @@ impl<'a> Parties<'a> {
         !self.payees.is_empty() && self.payees.iter().all(|payee| payee.purpose == Purpose::Fees)
     }
 
+    /// Whether the entry credits such an account and no bank. With a further credit it may be a fee or a payment, and counts as both.
+    pub fn may_be_fee(&self) -> bool {
+        self.payees.iter().any(|payee| payee.purpose == Purpose::Fees)
+    }
+
     /// The payers from which a payee may have its money, and whether the entry tells that it has.
     pub fn payers_of(&self, payee: &Party<'_>) -> (Vec<Party<'a>>, bool) {
         let may_pay = |it: &&Party<'_>| it.currency == payee.currency && it.account != payee.account;
@@ -189,7 +194,7 @@ impl<'a> Parties<'a> {
 
     /// Whether a bank pays in both entries. A fee is compared only with fees.
     pub fn has_payer_of(&self, other: &Parties<'_>) -> bool {
-        self.is_fee() == other.is_fee()
+        (self.is_fee() == other.is_fee() || self.may_be_fee() && other.may_be_fee())
             && self.payers.iter().any(|own| other.payers.iter().any(|payer| payer.bank == own.bank))
     }
 

@@ -159,8 +159,14 @@ impl<'a, 'p> Claims<'a, 'p> {
             if let Some(seq) = self.user_before_fees(journal, keys, &parties, uetr)? {
                 return Ok(Some(Obstacle::Booked(seq)));
             }
-            let name = payment::payment_name(uetr, parties.is_fee());
-            return self.claim(journal, keys, number, name, parties.payers.iter().map(|payer| payer.bank));
+            let mut claim = |is_fee| {
+                let payers = parties.payers.iter().map(|payer| payer.bank);
+                self.claim(journal, keys, number, payment::payment_name(uetr, is_fee), payers)
+            };
+            return match claim(parties.is_fee())? {
+                None if parties.may_be_fee() && !parties.is_fee() => claim(true),
+                obstacle => Ok(obstacle),
+            };
         }
         let positions =
             debited().filter_map(|name| accounts.get(name).filter(|it| it.role() == Role::Position));
