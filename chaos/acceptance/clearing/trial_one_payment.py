@@ -87,6 +87,9 @@ def fees(cluster, dir):
         j.tercet("account", "declare", "FEES", "--role", "position", "--participant", "SWITCH", "--currency", "CNY", "--fees")
         j.append(entry(*legs, payload=base64.b64encode(b"credit account 6200001").decode()))
         assert "credit account 6200001" in j.delivered(B)
+        for bank, other in ((A, B), (B, A)):
+            assert j.rows("statement", bank)[0]["lines"][0].get("counterparty") == other
+        assert f"{A} {B}" in " ".join(j.tercet("find", UETR)[0].split())
         for bank, code in ((A, 0), (C, 5)):
             books = j.save("books.csv", f"date,uetr,currency,debit,credit,counterparty\n{DAY},{UETR},CNY,,100.00,{bank}\n")
             j.tercet("reconcile", B, books, "--partial", code=code)

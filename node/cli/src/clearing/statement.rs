@@ -31,6 +31,7 @@ use self::files::{Section, StatementCsv, clearing_house};
 use crate::common::books::minor_units;
 use crate::common::books::{digits_of, ensure_level_four};
 use crate::common::connect::EndpointArgs;
+use crate::common::counterparties::{self, banks_with_fees, is_missing};
 use crate::common::exit::Failure;
 use crate::common::frozen::{
     check_period, describe_period, json_array, json_of, of_read, progress, warn_of_unread_holds, write_out,
@@ -140,6 +141,7 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
     if statement.balances.is_empty() {
         statement.balances = zero_balances(&client, &journal, &request).await?;
     }
+    let has_added_counterparties = add_counterparties(&client, &journal.name, &mut statement.lines).await?;
     warn_of_unread_holds(&statement.lines);
     let period = &statement.period;
     if !period.frozen {
@@ -170,6 +172,9 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
             if statement.lines.iter().any(|line| line.hold_unread) {
                 parts.push(b"without the references of some holds");
             }
+            if has_added_counterparties {
+                parts.push(b"with the counterparties of entries with fees");
+            }
             let owner = sections.iter().map(|section| section.account.owner).find(|owner| !owner.is_empty());
             let heading = Heading {
                 id: &derived_id(&parts),
@@ -182,6 +187,22 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
         }
     };
     write_out(args.out.as_deref(), &text)
+}
+
+/// Names the payer or payee of the lines whose entries have a fee. Returns whether any line has changed.
+async fn add_counterparties(
+    client: &Client,
+    journal: &str,
+    lines: &mut [v1::StatementLine],
+) -> Result<bool, ClientError> {
+    let incomplete = Vec::from_iter(lines.iter_mut().filter(|line| is_missing(line)));
+    let count = incomplete.len();
+    if count > 0
+        && let Some(banks) = banks_with_fees(client, journal).await?
+    {
+        counterparties::complete(client, journal, &banks, incomplete).await?;
+    }
+    Ok(lines.iter().filter(|line| is_missing(line)).count() < count)
 }
 
 /// All pages of a statement. They show the journal as of one seq.

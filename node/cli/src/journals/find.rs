@@ -19,6 +19,7 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 
 use crate::common::connect::EndpointArgs;
+use crate::common::counterparties::banks_with_fees;
 use crate::common::exit::Failure;
 use crate::common::frozen::{check_period, describe_period, json_array, json_of, of_read, progress};
 use crate::common::once::{self, is_refused_as, parse_date};
@@ -101,7 +102,7 @@ pub(crate) async fn find(args: FindArgs) -> Result<(), Failure> {
         return print(&format!("no entry found in {searched}; --from and --to choose other dates"));
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-    print(&entries_table(&found.entries, &journal))?;
+    print(&entries_table(&client, &found.entries, &journal).await?)?;
     for (seq, fate) in found.entries.iter().filter_map(|stored| Some((stored.seq, stored.fate.as_ref()?))) {
         print(&format!("the hold with seq {seq} is {}", describe_fate(fate)))?;
     }
@@ -186,8 +187,18 @@ fn missing<'a>(references: &'a [String], found: &[v1::StoredEntry]) -> Vec<&'a S
     references.iter().filter(|one| !spellings(one).any(|spelling| present.contains(&spelling))).collect()
 }
 
-/// An entry that links to a hold among them is shown with the references of that hold.
-pub(crate) fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal) -> String {
+/// An entry that links to a hold among them is shown with the references of that hold. Fees are left out of `from` and `to`.
+pub(crate) async fn entries_table(
+    client: &Client,
+    entries: &[v1::StoredEntry],
+    journal: &v1::Journal,
+) -> Result<String, ClientError> {
+    let may_have_fee = |entry: &v1::Entry| {
+        entry.postings.len() > 2
+            && matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Post | Kind::Reversal)
+    };
+    let needs_banks = entries.iter().flat_map(|stored| &stored.entry).any(may_have_fee);
+    let banks = if needs_banks { banks_with_fees(client, &journal.name).await? } else { None };
     let mut columns = vec![Column::Number("seq")];
     columns.extend(["date", "kind", "result", "from", "to"].map(Column::Text));
     columns.push(Column::Number("amount"));
@@ -198,10 +209,18 @@ pub(crate) fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal) 
     let row = |stored: &v1::StoredEntry| {
         let entry = stored.entry.clone().unwrap_or_default();
         let on = |side| entry.postings.iter().filter(move |posting| posting.side() == side);
-        let accounts = |side| match Vec::from_iter(BTreeSet::from_iter(on(side).map(|one| &one.account)))[..]
-        {
+        let [from, to]: [BTreeSet<&str>; 2] = match banks.as_ref().filter(|_| may_have_fee(&entry)) {
+            Some(banks) => {
+                let parties = banks.parties(&entry);
+                [parties.payers, parties.payees].map(|side| side.iter().map(|party| party.account).collect())
+            }
+            None => {
+                [Side::Debit, Side::Credit].map(|side| on(side).map(|one| one.account.as_str()).collect())
+            }
+        };
+        let accounts = |names: BTreeSet<&str>| match Vec::from_iter(names)[..] {
             [] => String::new(),
-            [only] => only.clone(),
+            [only] => only.to_owned(),
             ref several => format!("({} accounts)", several.len()),
         };
         let mut references = entry.references.clone().unwrap_or_default();
@@ -213,8 +232,8 @@ pub(crate) fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal) 
             date_of(stored).to_owned(),
             entry.kind().as_str_name().to_owned(),
             result_of(stored),
-            accounts(Side::Debit),
-            accounts(Side::Credit),
+            accounts(from),
+            accounts(to),
             debited(&entry.postings, journal),
             references.end_to_end_id,
             references.transaction_id,
@@ -222,7 +241,7 @@ pub(crate) fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal) 
             entry.key.clone(),
         ]
     };
-    table(&columns, &entries.iter().map(row).collect::<Vec<_>>())
+    Ok(table(&columns, &entries.iter().map(row).collect::<Vec<_>>()))
 }
 
 #[cfg(test)]

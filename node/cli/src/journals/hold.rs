@@ -300,7 +300,8 @@ async fn show_hold(args: ShowArgs) -> Result<(), Failure> {
     let lines =
         facts.into_iter().filter_map(|(name, value)| Some(format!("{name:<12}{}\n", printable(&value?))));
     let entries = [vec![stored], history.entries].concat();
-    print(&format!("{}\n{}", String::from_iter(lines), entries_table(&entries, &journal)))?;
+    let entries = entries_table(&client, &entries, &journal).await?;
+    print(&format!("{}\n{entries}", String::from_iter(lines)))?;
     explain_suspension(open.as_slice())
 }
 

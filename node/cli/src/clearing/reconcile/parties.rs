@@ -1,34 +1,11 @@
-//! Finds the other side of a posting whose entry has a fee. A statement names that side only if it is a single account.
+//! Gives the journal's items the counterparty that a statement leaves out for an entry with a fee.
 
-use futures::{StreamExt, TryStreamExt, stream};
 use tercet_clearing::house::house_name;
 use tercet_clearing::participants::Banks;
-use tercet_ledger::payment::{Party, only_bank};
 use tercet_proto::client::{Client, ClientError};
-use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
-use tercet_proto::v1::get_entry_request::By;
-use tercet_proto::v1::posting::Side;
 
 use super::item::{Field, Item};
-
-const LOOKUPS_IN_FLIGHT: usize = 32;
-
-/// The account that has paid this line, or that it has paid. None: the line may be a fee, or the entry does not tell.
-fn counterparty<'a>(entry: &'a v1::Entry, line: &v1::StatementLine, banks: &'a Banks) -> Option<&'a str> {
-    let posting = entry.postings.get(line.posting as usize)?;
-    let alike = entry.postings.iter().filter(|it| (&it.account, it.side) == (&posting.account, posting.side));
-    let parties = banks.parties(entry);
-    let is_own = |party: &&Party<'_>| party.account == posting.account;
-    let others = if posting.side() == Side::Credit {
-        let (payers, is_certain) = parties.payers_of(parties.payees.iter().find(is_own)?);
-        is_certain.then_some(payers)?
-    } else {
-        parties.payers.iter().find(is_own)?;
-        parties.payees.iter().filter(|payee| !is_own(payee)).copied().collect()
-    };
-    only_bank(&others).filter(|_| alike.count() == 1).and(others.first()).map(|party| party.account)
-}
+use crate::common::counterparties::{self, is_missing};
 
 /// Completes the journal's items, if the file names any bank to compare them with.
 pub(super) async fn complete(
@@ -37,11 +14,8 @@ pub(super) async fn complete(
     file: &[Item],
     items: &mut [Item],
 ) -> Result<(), ClientError> {
-    let is_open = |line: &v1::StatementLine| {
-        line.counterparty.is_empty() && matches!(line.kind(), Kind::Payment | Kind::Post | Kind::Reversal)
-    };
     let lines = Vec::from_iter(
-        items.iter_mut().filter_map(|item| item.posting.as_deref_mut()).filter(|line| is_open(line)),
+        items.iter_mut().filter_map(|item| item.posting.as_deref_mut()).filter(|line| is_missing(line)),
     );
     if lines.is_empty()
         || !file.iter().flat_map(|item| &item.facts).any(|fact| matches!(fact.field, Field::Bank(_)))
@@ -50,15 +24,5 @@ pub(super) async fn complete(
     }
     let accounts = client.accounts(journal, None).await?;
     let banks = Banks::new(&accounts, house_name(&accounts));
-    let complete = async |line: &mut v1::StatementLine| {
-        let request = v1::GetEntryRequest {
-            journal: journal.to_owned(),
-            by: Some(By::Seq(line.seq)),
-            ..Default::default()
-        };
-        let entry = client.get_entry(request).await?.entry.unwrap_or_default();
-        line.counterparty = counterparty(&entry, line, &banks).unwrap_or_default().to_owned();
-        Ok(())
-    };
-    stream::iter(lines).map(&complete).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
+    counterparties::complete(client, journal, &banks, lines).await
 }
