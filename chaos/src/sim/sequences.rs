@@ -104,10 +104,10 @@ struct Explored {
 }
 
 impl Runner {
-    /// Runs all sequences, one length after the other, until a length has violations.
-    fn explore(self, length: usize, after_post: usize) -> Result<Explored> {
+    /// Runs `sequences` and all their continuations, one length after the other, until a length has violations.
+    fn explore(self, mut sequences: Vec<Sequence>, length: usize, after_post: usize) -> Result<Explored> {
         const HELD: [Event; 2] = [Event::Hold, Event::Post];
-        let (mut explored, mut sequences) = (Explored::default(), Sequence::empty_ones());
+        let mut explored = Explored::default();
         while !sequences.is_empty() && explored.violations.is_empty() {
             let played = self.run_all(&sequences)?;
             explored.counts.push([played.len(), sequences.len()]);
@@ -216,7 +216,7 @@ pub fn sequences(args: &SequencesArgs) -> Result<Verdict> {
     let deadline = args.minutes.map(|minutes| begun + Duration::from_secs(minutes.saturating_mul(60)));
     let runner = Runner { on_replicas: args.replicas, jobs: args.jobs, mutant: None, deadline };
     let explored = match &args.only {
-        None => runner.explore(args.length, args.after_post)?,
+        None => runner.explore(Sequence::empty_ones(), args.length, args.after_post)?,
         Some(only) => {
             let violation = runner.run_all(std::slice::from_ref(only))?.into_iter().find_map(Result::err);
             Explored {
@@ -241,11 +241,12 @@ pub fn sequences(args: &SequencesArgs) -> Result<Verdict> {
 /// The first of CI's sequences that finds a mutant, and its violation.
 #[cfg(feature = "mutants")]
 pub(super) fn first_to_find(mutant: Mutant, jobs: usize) -> Result<Option<String>> {
-    let runner = Runner {
-        on_replicas: mutant == Mutant::EarlierHoldsMissed,
-        jobs,
-        mutant: Some(mutant),
-        deadline: None,
-    };
-    Ok(runner.explore(3, 3)?.violations.first().map(|(sequence, why)| format!("'{sequence}': {why}")))
+    let on_replicas = mutant == Mutant::EarlierHoldsMissed;
+    let mut starts = Sequence::empty_ones();
+    if on_replicas {
+        // Replicas are slow, so only the sequences with a hold of an earlier date are run.
+        starts.iter_mut().for_each(|start| start.events = vec![Event::Hold, Event::CutOff]);
+    }
+    let runner = Runner { on_replicas, jobs, mutant: Some(mutant), deadline: None };
+    Ok(runner.explore(starts, 3, 3)?.violations.first().map(|(sequence, why)| format!("'{sequence}': {why}")))
 }
