@@ -2,9 +2,10 @@
 //!
 //! Invariant: all reads are linearizable, so what an earlier import has been told is in them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tercet_ledger::level;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::{ClientError, Found};
@@ -16,7 +17,8 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::get_entry_request::By;
 
 use super::answers::Answers;
-use super::calendar::Calendar;
+use super::calendar::{Calendar, date_text};
+use super::keys::{Key, LAST_ATTEMPT};
 use crate::context::{Context, Host, Journals};
 use crate::failure::Failure;
 use crate::house::{DEFAULT_HOUSE, settlement_participants};
@@ -24,7 +26,7 @@ use crate::once::{self, is_refused_as};
 use crate::participants::Banks;
 
 /// So many look-ups are in flight at a time.
-pub(super) const LOOKUPS_IN_FLIGHT: usize = 32;
+const LOOKUPS_IN_FLIGHT: usize = 32;
 
 /// The first and the last date of a search, as FindEntries understands them.
 pub(super) type Dates = (Option<BusinessDate>, Option<BusinessDate>);
@@ -112,6 +114,27 @@ impl<'a> Books<'a> {
         }
     }
 
+    /// The entries that have one of these keys, in the order of the keys.
+    pub(super) async fn entries(&self, keys: BTreeSet<String>) -> Result<Vec<v1::StoredEntry>, ClientError> {
+        let found = concurrently(keys.into_iter().map(|key| self.entry(key)).collect()).await?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    /// Goes through the entries under the attempts of a key, until `pick` takes one.
+    pub(super) async fn find_attempt<T>(
+        &self,
+        key: Key,
+        pick: impl Fn(v1::StoredEntry) -> Option<T>,
+    ) -> Result<Option<T>, ClientError> {
+        for attempt in 1..=LAST_ATTEMPT {
+            let Some(stored) = self.entry(key.text(attempt)).await? else { break };
+            if let Some(picked) = pick(stored) {
+                return Ok(Some(picked));
+            }
+        }
+        Ok(None)
+    }
+
     /// The entries from one seq to another, or with 0 to the end.
     pub(super) fn read(
         &self,
@@ -132,15 +155,11 @@ impl<'a> Books<'a> {
         if references.is_empty() {
             return Ok(Some(Found::default()));
         }
-        let [from_date, to_date] =
-            [from, to].map(|date| date.map(|date| date.to_string()).unwrap_or_default());
-        let (journal, references) =
-            (self.journal.clone(), references.iter().map(|it| it.as_ref().to_owned()).collect());
         let request = v1::FindEntriesRequest {
-            journal,
-            references,
-            from_date,
-            to_date,
+            journal: self.journal.clone(),
+            references: references.iter().map(|it| it.as_ref().to_owned()).collect(),
+            from_date: date_text(from),
+            to_date: date_text(to),
             from_seq,
             ..Default::default()
         };
@@ -168,11 +187,17 @@ impl<'a> Books<'a> {
     /// Appends notes, of which some may have lost their keys.
     pub(super) async fn append_notes(&self, notes: Vec<v1::Entry>) -> Result<Vec<v1::Receipt>, ClientError> {
         if notes.is_empty() {
-            Ok(Vec::new())
-        } else {
-            self.append(notes, OnRefusal::Record, Vec::new()).await
+            return Ok(Vec::new());
         }
+        self.append(notes, OnRefusal::Record, Vec::new()).await
     }
+}
+
+/// Runs look-ups side by side, and returns their results in order.
+pub(super) async fn concurrently<T, E>(
+    lookups: Vec<impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    stream::iter(lookups).buffered(LOOKUPS_IN_FLIGHT).try_collect().await
 }
 
 /// The currencies of a journal.

@@ -78,6 +78,11 @@ impl Calendar {
     }
 }
 
+/// A date as requests have it: empty if there is none.
+pub(super) fn date_text(date: Option<BusinessDate>) -> String {
+    date.map(|date| date.to_string()).unwrap_or_default()
+}
+
 fn day_number(date: BusinessDate) -> Option<i32> {
     let (number, part) = (date.number(), |part: u32| u8::try_from(part % 100).ok());
     let month = Month::try_from(part(number / 100)?).ok()?;

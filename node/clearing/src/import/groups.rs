@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{StreamExt, TryStreamExt, stream};
 use tercet_iso20022::message::{Amount, GroupReturn, minor_units};
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::ClientError;
@@ -12,7 +11,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
-use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::books::Books;
 use super::causes::Cause;
 use super::held::{self, Payment};
 use super::input::{Group, Instruction};
@@ -39,40 +38,27 @@ pub(super) async fn find(
     let Some(searched) = books.find(id.as_slice(), (None, to), 0).await? else {
         return Ok(Err(Cause::NoSearch));
     };
-    let mut keys = Vec::new();
+    let mut keys = BTreeSet::new();
     for date in &searched.period.dates {
         for account in books.banks.accounts_of(bank) {
             let (journal, account, to_date) = (books.journal.clone(), account.to_owned(), date.clone());
             let request = v1::GetStatementRequest { journal, account, to_date, ..Default::default() };
-            let mut lines = books.client.statement(&request, &|| {}).await?.lines;
+            let lines = books.client.statement(&request, &|| {}).await?.lines;
             // The MsgId of a POST may stand only in its hold. Leaving the POST out would return a part of the group.
-            let needs_hold = |line: &v1::StatementLine| {
-                line.hold_unread
-                    && line.side() == side
-                    && line.references.iter().all(|ids| ids.message_id.is_empty())
-            };
-            for line in lines.iter_mut().filter(|line| needs_hold(line)) {
-                let Some(link) = &line.link else { continue };
-                let held = books.entry(link.key.clone()).await?.and_then(|hold| hold.entry?.references);
-                line.references.get_or_insert_default().fill_from(held.unwrap_or_default());
-            }
-            let is_of_message = |line: &v1::StatementLine| {
+            let may_be_of_message = |line: &v1::StatementLine| {
+                let id = line.references.as_ref().map_or("", |ids| &ids.message_id);
                 matches!(line.kind(), Kind::Payment | Kind::Post)
                     && line.side() == side
-                    && line.references.iter().any(|ids| ids.message_id == back.original.message_id)
+                    && (id == back.original.message_id || id.is_empty() && line.hold_unread)
             };
-            keys.extend(lines.into_iter().filter(is_of_message).map(|line| line.key));
+            keys.extend(lines.into_iter().filter(may_be_of_message).map(|line| line.key));
         }
     }
-    // An entry with several postings to the bank has a line for each.
-    keys.sort_unstable();
-    keys.dedup();
-    let entries = stream::iter(keys).map(|key| books.entry(key)).buffered(LOOKUPS_IN_FLIGHT);
-    let entries = entries.map_ok(Vec::from_iter).try_concat().await?;
-    let mut payments: Vec<Paid> =
-        held::payments(books, entries).await?.into_iter().flat_map(|(_, legs)| legs).collect();
+    let found = held::payments(books, books.entries(keys).await?).await?;
+    let mut payments = Vec::from_iter(found.into_iter().flat_map(|(_, legs)| legs));
     payments.retain(|paid| {
-        paid.dates[0] <= back.date
+        paid.references.message_id == back.original.message_id
+            && paid.dates[0] <= back.date
             && is_between(back, paid, &books.banks)
             && paid.disagreement(back).is_none()
     });

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
@@ -16,18 +16,18 @@ use tercet_proto::v1;
 
 use tercet_proto::v1::entry::Kind;
 
-use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
+use super::books::{Books, concurrently, detached};
 use super::calendar::plus_days;
 use super::claims;
 use super::entries::{Draft, mark_of_return};
 use super::history::History;
 use super::input::Instruction;
-use super::keys::{Key, LAST_ATTEMPT};
+use super::keys::Key;
 use super::paid::Unnamed;
 
 use super::causes::{Cause, Finality};
 use super::repetitions::{self, Fingerprints, Shared};
-use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot};
+use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot, drafts};
 use super::twins::{Finding, Kinship, by_holder, judge};
 use super::versions;
 use crate::failure::Failure;
@@ -58,10 +58,6 @@ pub(super) struct Guard<'b> {
     definitions: HashSet<String>,
     /// By the reference of a date's claims: whether version 0.3.0 has imported anything on it.
     strict_dates: HashMap<String, bool>,
-}
-
-fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s Draft<'a>> {
-    slots.iter().filter_map(Slot::draft)
 }
 
 impl<'b> Guard<'b> {
@@ -144,8 +140,7 @@ impl<'b> Guard<'b> {
         let wanted: BTreeSet<u64> = seqs.iter().flatten().copied().collect();
         self.history.each(&wanted, |stored| _ = entries.insert(stored.seq, detached(stored))).await?;
         let holds = wanted.iter().filter_map(|seq| booked_as(entries.get(seq)?, Kind::Hold));
-        let lookups: Vec<_> = holds.map(|hold| self.with_fate(hold.key.clone())).collect();
-        let holds: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_IN_FLIGHT).try_collect().await?;
+        let holds = concurrently(holds.map(|hold| self.with_fate(hold.key.clone())).collect()).await?;
         entries.extend(holds.into_iter().flatten().map(|stored| (stored.seq, stored)));
         for claimed in entries.values().filter_map(|stored| Key::parse(&stored.entry.as_ref()?.key)) {
             self.history.claims.close(claimed);
@@ -267,23 +262,16 @@ impl<'b> Guard<'b> {
             let Slot::Waiting(draft) = slot else { return Ok::<_, ClientError>(()) };
             let mut outcome = None;
             for key in draft.former_key.take().into_iter().chain(draft.bar.map(|_| draft.key)) {
-                for attempt in 1..=LAST_ATTEMPT {
-                    let Some(stored) = books.entry(key.text(attempt)).await? else { break };
-                    if let Some(found) =
-                        by_holder(draft, &stored).filter(|it| it.verdict.cause() != Some(Cause::KeyTaken))
-                    {
-                        outcome = Some(found);
-                        break;
-                    }
-                }
+                let is_own = |found: &Outcome| found.verdict.cause() != Some(Cause::KeyTaken);
+                let found = books.find_attempt(key, |stored| by_holder(draft, &stored).filter(is_own));
+                outcome = found.await?.or(outcome);
             }
             outcome.into_iter().for_each(|outcome| *slot = Slot::Decided(outcome));
             Ok(())
         };
         let is_due =
             |slot: &&mut Slot<'_>| slot.draft().is_some_and(|it| it.bar.is_some() || it.former_key.is_some());
-        let due: Vec<_> = slots.iter_mut().filter(is_due).map(&look_up).collect();
-        stream::iter(due).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
+        concurrently(slots.iter_mut().filter(is_due).map(&look_up).collect()).await.map(drop)
     }
 
     /// Claims the keys of one request, and sees earlier claims to their end. The slots are judged, and share no mark.
@@ -463,6 +451,6 @@ impl<'b> Guard<'b> {
                 }
             }
         }
-        stream::iter(asked).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
+        concurrently(asked).await.map(drop)
     }
 }

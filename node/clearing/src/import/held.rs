@@ -3,9 +3,7 @@
 //! Invariants: a return's key follows from the payment's first POST, whichever POSTs it gives back, so the journal books it only once;
 //! whole returns are compared, never their shares; a return that the journal has recorded is divided as it was then.
 
-use std::collections::{BTreeMap, HashMap};
-
-use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::HashMap;
 
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
@@ -15,7 +13,8 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 use tercet_storage::mutants::Mutant;
 
-use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::books::{Books, concurrently};
+use super::calendar::date_text;
 use super::causes::Cause;
 use super::input::Instruction;
 use super::keys::{Key, Mark, is_given};
@@ -34,18 +33,12 @@ impl Unnamed {
     pub(super) async fn payments(books: &Books<'_>, returns: &[&Self]) -> Result<Vec<Payment>, ClientError> {
         let first_posts = || returns.iter().map(|it| &it.first_post);
         let holds = first_posts().filter_map(|post| Some(post.held.as_ref()?.key.clone())).collect();
-        let linking =
-            linking_to(books.client, &books.journal, &holds, (&first_date(first_posts()), "")).await?;
+        let since = date_text(first_posts().filter_map(|post| post.dates[1]).min());
+        let linking = linking_to(books.client, &books.journal, &holds, (&since, "")).await?;
         let posts = Vec::from_iter(payments(books, linking).await?.into_iter().flat_map(|(_, legs)| legs));
         let parts_of = |first| posts.iter().filter(|post| post.is_part_of_same(first)).cloned().collect();
-        let reads = Vec::from_iter(first_posts().map(|first| Payment::read(books, parts_of(first))));
-        stream::iter(reads).buffered(LOOKUPS_IN_FLIGHT).try_collect().await
+        concurrently(first_posts().map(|first| Payment::read(books, parts_of(first))).collect()).await
     }
-}
-
-/// The first date in which one of these entries is booked, as a search wants it.
-fn first_date<'p>(entries: impl Iterator<Item = &'p Paid>) -> String {
-    entries.filter_map(|paid| paid.dates[1]).min().map(|date| date.to_string()).unwrap_or_default()
 }
 
 fn total(entry: &v1::Entry, side: Side, paid: &Paid) -> i128 {
@@ -63,19 +56,12 @@ pub(super) async fn payments(
 ) -> Result<Vec<(v1::References, Vec<Paid>)>, ClientError> {
     entries.sort_by_key(|stored| stored.seq);
     entries.dedup_by_key(|stored| stored.seq);
-    let (mut holds, mut lookups) = (HashMap::new(), BTreeMap::new());
-    for stored in &entries {
-        holds.extend(booked_as(stored, Kind::Hold).map(|hold| (hold.key.clone(), hold.clone())));
-        if let Some(key) =
-            booked_as(stored, Kind::Post).and(linked_key(stored)).filter(|key| !holds.contains_key(*key))
-        {
-            lookups.insert(key.to_owned(), books.entry(key.to_owned()));
-        }
-    }
-    let mut lookups = stream::iter(lookups.into_values()).buffered(LOOKUPS_IN_FLIGHT);
-    while let Some(stored) = lookups.try_next().await? {
-        holds.extend(stored.and_then(|stored| stored.entry).map(|hold| (hold.key.clone(), hold)));
-    }
+    let by_key =
+        |it: &v1::StoredEntry| booked_as(it, Kind::Hold).map(|hold| (hold.key.clone(), hold.clone()));
+    let mut holds: HashMap<_, _> = entries.iter().filter_map(by_key).collect();
+    let linked = entries.iter().filter_map(|stored| booked_as(stored, Kind::Post).and(linked_key(stored)));
+    let missing = linked.filter(|key| !holds.contains_key(*key)).map(str::to_owned).collect();
+    holds.extend(books.entries(missing).await?.iter().filter_map(by_key));
     entries.retain(|stored| booked_as(stored, Kind::Payment).or(booked_as(stored, Kind::Post)).is_some());
     let (mut payments, mut posted) = (Vec::new(), HashMap::<_, i128>::new());
     for mut stored in entries {
@@ -151,8 +137,8 @@ impl Payment {
             return Ok(Self { parts, reversals: Vec::new() });
         }
         let keys = parts.iter().map(|paid| paid.key.clone()).collect();
-        let linking =
-            linking_to(books.client, &books.journal, &keys, (&first_date(parts.iter()), "")).await?;
+        let since = date_text(parts.iter().filter_map(|post| post.dates[1]).min());
+        let linking = linking_to(books.client, &books.journal, &keys, (&since, "")).await?;
         let reversal = |stored: &v1::StoredEntry| {
             let entry = stored.entry.as_ref().filter(|entry| entry.kind() == Kind::Reversal)?;
             let link = entry.link.as_ref()?;

@@ -17,7 +17,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, Dates};
-use super::calendar::plus_days;
+use super::calendar::{date_text, plus_days};
 use super::claims::{self, Claims, WantedMarks};
 use super::entries::{self, Draft};
 use super::keys::{Key, Mark, has_only_position, is_given};
@@ -211,11 +211,11 @@ impl<'b> History<'b> {
             return Ok(());
         };
         if calendar.previous.is_some() || calendar.first_seqs.is_none() {
-            self.search(&older, (None, Some(last)), &marks).await?;
+            self.search(&older, (None, Some(last)), &marks, None).await?;
         }
         for (date, references) in dated {
             let to = plus_days(date, ROLLED_DAYS).min(Some(last));
-            self.search(&references, (Some(date), to), &marks).await?;
+            self.search(&references, (Some(date), to), &marks, None).await?;
         }
         Ok(())
     }
@@ -280,7 +280,7 @@ impl<'b> History<'b> {
         since: Option<BusinessDate>,
     ) -> Result<(), ClientError> {
         let unread = payments.iter().filter(|(seq, _)| *seq < self.first).map(|(_, key)| (*key).to_owned());
-        let (keys, from) = (unread.collect(), since.map(|date| date.to_string()).unwrap_or_default());
+        let (keys, from) = (unread.collect(), date_text(since));
         for stored in linking_to(self.books.client, &self.books.journal, &keys, (&from, "")).await? {
             self.learn(&stored, None);
         }
@@ -299,15 +299,9 @@ impl<'b> History<'b> {
             return Ok(());
         }
         let from = calendar.previous.filter(|_| with_previous).or(calendar.today);
-        let mut batches = Batches::new(references);
-        while !batches.rest.is_empty() {
-            let needed = self.searches + batches.rest.len().div_ceil(MAX_FIND_REFERENCES) as u64;
-            if needed.max(self.expected_searches) > self.searches_per_read(with_previous)
-                || !self.search_next(&mut batches, (from, None), marks).await?
-            {
-                return self.read_dates(with_previous).await;
-            }
-            self.searches += 1;
+        let budget = Some(self.searches_per_read(with_previous));
+        if !self.search(references, (from, None), marks, budget).await? {
+            self.read_dates(with_previous).await?;
         }
         Ok(())
     }
@@ -389,29 +383,26 @@ impl<'b> History<'b> {
         Ok(last)
     }
 
-    /// Finds nothing at a level that has no search.
+    /// Returns false if it has stopped early: the cluster's level has no search, or the searches of the open dates would exceed `budget`.
     async fn search(
         &mut self,
         references: &[&str],
         dates: Dates,
         marks: &WantedMarks,
-    ) -> Result<(), ClientError> {
-        let mut batches = Batches::new(references);
-        while !batches.rest.is_empty() && self.search_next(&mut batches, dates, marks).await? {}
-        Ok(())
-    }
-
-    /// False: the cluster's level has no search.
-    async fn search_next(
-        &mut self,
-        batches: &mut Batches<'_>,
-        dates: Dates,
-        marks: &WantedMarks,
+        budget: Option<u64>,
     ) -> Result<bool, ClientError> {
-        let references = batches.take();
-        let Some(found) = self.books.find(references, dates, 0).await? else { return Ok(false) };
-        batches.adapt(references, found.entries.len());
-        found.entries.iter().for_each(|stored| self.learn(stored, Some(marks)));
+        let mut batches = Batches::new(references);
+        while !batches.rest.is_empty() {
+            let needed = self.searches + batches.rest.len().div_ceil(MAX_FIND_REFERENCES) as u64;
+            if budget.is_some_and(|budget| needed.max(self.expected_searches) > budget) {
+                return Ok(false);
+            }
+            let batch = batches.take();
+            let Some(found) = self.books.find(batch, dates, 0).await? else { return Ok(false) };
+            batches.adapt(batch, found.entries.len());
+            found.entries.iter().for_each(|stored| self.learn(stored, Some(marks)));
+            self.searches += u64::from(budget.is_some());
+        }
         Ok(true)
     }
 

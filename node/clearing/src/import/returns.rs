@@ -5,22 +5,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use futures::{StreamExt, TryStreamExt, stream};
 use tercet_iso20022::message::{MessageType, Transaction};
 use tercet_ledger::payment::strongest_reference;
 use tercet_proto::canonical::BusinessDate;
-use tercet_proto::client::{ClientError, Found};
+use tercet_proto::client::ClientError;
 use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::books::{Books, Dates, LOOKUPS_IN_FLIGHT};
+use super::books::{Books, concurrently};
 use super::causes::Cause;
 use super::held::{self, Payment};
 use super::input::Instruction;
-use super::keys::{Key, LAST_ATTEMPT, is_given};
-use super::paid::Division;
-use super::paid::Paid;
+use super::keys::{Key, is_given};
+use super::paid::{Division, Paid};
 use crate::holds::{booked_as, linked_key, linking_to};
 use crate::participants::Banks;
 
@@ -56,8 +54,7 @@ pub(super) async fn find(
     books: &Books<'_>,
     returns: &[&Instruction<'_>],
 ) -> Result<Vec<Result<Division, Cause>>, ClientError> {
-    let keyed = stream::iter(returns).map(|back| by_key(books, back)).buffered(LOOKUPS_IN_FLIGHT);
-    let keyed: Vec<Vec<Paid>> = keyed.try_collect().await?;
+    let keyed = concurrently(returns.iter().map(|back| by_key(books, back)).collect()).await?;
     let is_found = |back: &Instruction<'_>, keyed: &[Paid]| {
         fitting(back, keyed.iter().filter(|paid| paid.disagreement(back).is_none()), &books.banks).is_ok()
     };
@@ -101,13 +98,7 @@ pub(super) async fn find(
 async fn by_key(books: &Books<'_>, back: &Transaction<'_>) -> Result<Vec<Paid>, ClientError> {
     let mut found = Vec::new();
     for (kind, key) in possible_keys(back, &books.banks) {
-        for attempt in 1..=LAST_ATTEMPT {
-            let Some(stored) = books.entry(key.text(attempt)).await? else { break };
-            if let Some(paid) = Paid::of(stored) {
-                found.push(Paid { kind: Some(kind), ..paid });
-                break;
-            }
-        }
+        found.extend(books.find_attempt(key, Paid::of).await?.map(|paid| Paid { kind: Some(kind), ..paid }));
     }
     Ok(found)
 }
@@ -133,7 +124,7 @@ fn searched_references<'a>(back: &Transaction<'a>) -> impl Iterator<Item = &'a s
 
 /// The booked payments that have a reference of the returns, by each of their references. None: the cluster's level has no search.
 async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Option<Searched>, ClientError> {
-    let Some(recent) = search_dates(books, (None, None), returns).await? else { return Ok(None) };
+    let Some(recent) = books.find(&references_of(returns), (None, None), 0).await? else { return Ok(None) };
     let (mut entries, mut from_date) = (recent.entries, recent.period.from_date.clone());
     if recent.period.dates.len() >= DEFAULT_FIND_DATES {
         // There may be older dates. A return reaches the date that it names, and as far back as on its own date.
@@ -150,7 +141,7 @@ async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Optio
         for (dates, returns) in older {
             // The date that a return names may be that of a POST, whose references lie in an earlier date.
             for searched in BTreeSet::from([dates, (None, dates.1)]) {
-                let mut found = search_dates(books, searched, &returns).await?.unwrap_or_default();
+                let mut found = books.find(&references_of(&returns), searched, 0).await?.unwrap_or_default();
                 found.entries.retain(|stored| searched == dates || booked_as(stored, Kind::Hold).is_some());
                 if !found.entries.is_empty() {
                     from_date = from_date.min(found.period.from_date);
@@ -166,10 +157,10 @@ async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Optio
     let holds = entries.iter().filter_map(hold_key).collect();
     entries.extend(linking_to(books.client, &books.journal, &holds, (&from_date, "")).await?);
     let mut searched = Searched::default();
-    for (v1::References { uetr, transaction_id, end_to_end_id, .. }, legs) in
-        held::payments(books, entries).await?
-    {
-        for reference in [uetr, transaction_id, end_to_end_id].into_iter().filter(|it| is_given(it)) {
+    for (ids, legs) in held::payments(books, entries).await? {
+        for reference in
+            [ids.uetr, ids.transaction_id, ids.end_to_end_id].into_iter().filter(|it| is_given(it))
+        {
             searched.without_legs.extend(legs.is_empty().then(|| reference.clone()));
             searched.legs.entry(reference).or_default().extend(legs.iter().cloned());
         }
@@ -177,13 +168,8 @@ async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Optio
     Ok(Some(searched))
 }
 
-async fn search_dates(
-    books: &Books<'_>,
-    dates: Dates,
-    returns: &[&Transaction<'_>],
-) -> Result<Option<Found>, ClientError> {
-    let references: BTreeSet<&str> = returns.iter().flat_map(|back| searched_references(back)).collect();
-    books.find(&Vec::from_iter(references), dates, 0).await
+fn references_of<'a>(returns: &[&Transaction<'a>]) -> Vec<&'a str> {
+    Vec::from_iter(BTreeSet::from_iter(returns.iter().flat_map(|back| searched_references(back))))
 }
 
 /// Whether a payment was made to a return's sender by its receiver. A bank that is not named stands for any, and so does a receiver without an
@@ -234,18 +220,9 @@ async fn one_of<'p>(
         let is_ours = |stored: &v1::StoredEntry| {
             stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == back.part.id)
         };
-        let decisive_attempt = async |key: Key| {
-            for attempt in 1..=LAST_ATTEMPT {
-                let stored = books.entry(key.text(attempt)).await?;
-                if stored.iter().all(|it| it.refused.is_none() || is_ours(it)) {
-                    return Ok::<_, ClientError>(stored);
-                }
-            }
-            Ok(None)
-        };
-        let earlier =
-            Vec::from_iter(payments.iter().map(|paid| decisive_attempt(Key::of_return(&paid.key, back))));
-        let earlier: Vec<_> = stream::iter(earlier).buffered(LOOKUPS_IN_FLIGHT).try_collect().await?;
+        let decisive = |it: v1::StoredEntry| (it.refused.is_none() || is_ours(&it)).then_some(it);
+        let keys = payments.iter().map(|paid| Key::of_return(&paid.key, back));
+        let earlier = concurrently(keys.map(|key| books.find_attempt(key, decisive)).collect()).await?;
         if let Some(at) = earlier.iter().position(|stored| stored.as_ref().is_some_and(is_ours)) {
             // A refused return may come again with a new date and amount, which may need other POSTs of the same payment.
             let (recorded, is_refused) = (payments[at], earlier[at].iter().any(|it| it.refused.is_some()));
@@ -254,9 +231,7 @@ async fn one_of<'p>(
             });
             return Ok(Ok(if payments.is_empty() { vec![recorded] } else { payments }));
         }
-        let is_booked = |stored: &Option<v1::StoredEntry>| {
-            stored.iter().any(|it| booked_as(it, Kind::Reversal).is_some())
-        };
+        let is_booked = |it: &Option<_>| it.as_ref().and_then(|it| booked_as(it, Kind::Reversal)).is_some();
         if let Some(at) = earlier.iter().position(is_booked) {
             repeated = Ok(vec![payments[at]]);
         }

@@ -10,7 +10,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use tercet_proto::canonical::{BusinessDate, EntryResult, Refused};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
@@ -18,13 +18,13 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 
-use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
+use super::books::{Books, detached};
 use super::causes::Cause;
 use super::entries::Draft;
 use super::guard::Guard;
 use super::keys::{LAST_ATTEMPT, is_given};
 use super::repetitions;
-use super::slots::{Outcome, Remark, Slot};
+use super::slots::{Outcome, Remark, Slot, drafts};
 use super::twins::{by_holder, judge_refusal, kinship, rejection};
 use super::verdict::Verdict;
 use crate::failure::{Failure, FailureKind};
@@ -91,7 +91,7 @@ impl<'b> Sender<'b> {
 
     /// Decides all slots. After a failure, those that are decided stay so.
     pub(super) async fn send(&mut self, all: &mut [Slot<'_>]) -> Result<(), Failure> {
-        let since = all.iter().filter_map(Slot::draft).map(|draft| draft.date).min();
+        let since = drafts(all).map(|draft| draft.date).min();
         self.guard.begin(all).await?;
         let print = |draft: &Draft<'_>| repetitions::of_entry(&draft.entry, &self.books.banks);
         let prints = Vec::from_iter(all.iter().map(|slot| slot.draft().map(print)));
@@ -127,12 +127,11 @@ impl<'b> Sender<'b> {
         let (mut on_refusal, mut retries) = (OnRefusal::RefuseAll, 0);
         loop {
             self.guard.clear(slots).await?;
-            let drafts = || slots.iter().filter_map(Slot::draft);
-            let entries: Vec<v1::Entry> = drafts().flat_map(Draft::entries).collect();
-            let repeats = drafts().flat_map(|draft| draft.repeats.iter().copied()).collect();
+            let entries: Vec<v1::Entry> = drafts(slots).flat_map(Draft::entries).collect();
+            let repeats = drafts(slots).flat_map(|draft| draft.repeats.iter().copied()).collect();
             // With RECORD, only some shares of a return might be booked.
-            let is_divided = drafts().any(|it| !it.further.is_empty());
-            let has_chosen_posts = drafts().any(|it| it.division.has_chosen_posts);
+            let is_divided = drafts(slots).any(|it| !it.further.is_empty());
+            let has_chosen_posts = drafts(slots).any(|it| it.division.has_chosen_posts);
             if entries.is_empty() {
                 return Ok(());
             }
@@ -273,8 +272,7 @@ impl<'b> Sender<'b> {
         let number =
             |name| refusal.metadata.get(name).and_then(|text: &String| text.parse().ok()).unwrap_or(1);
         let (from_seq, count): (u64, u64) = (number("seq"), number("conflict_count"));
-        let mut keys: BTreeSet<&str> =
-            slots.iter().filter_map(Slot::draft).map(|it| it.entry.key.as_str()).collect();
+        let mut keys = BTreeSet::from_iter(drafts(slots).map(|draft| draft.entry.key.clone()));
         let to_seq = from_seq.saturating_add(count.saturating_sub(1).saturating_mul(READ_AHEAD));
         let mut row = self.books.read(from_seq, to_seq);
         let mut holders = HashMap::new();
@@ -282,17 +280,12 @@ impl<'b> Sender<'b> {
             && let Some(stored) = row.try_next().await?
         {
             if let Some(key) = stored.entry.as_ref().and_then(|entry| keys.take(entry.key.as_str())) {
-                holders.insert(key.to_owned(), detached(stored));
+                holders.insert(key, detached(stored));
             }
         }
         if (holders.len() as u64) < count {
-            let look_up = async |key: &str| {
-                Ok::<_, ClientError>((key.to_owned(), self.books.entry(key.to_owned()).await?))
-            };
-            let mut found = stream::iter(keys).map(look_up).buffer_unordered(LOOKUPS_IN_FLIGHT);
-            while let Some((key, stored)) = found.try_next().await? {
-                holders.extend(stored.map(|stored| (key, stored)));
-            }
+            let found = self.books.entries(keys).await?.into_iter();
+            holders.extend(found.filter_map(|stored| Some((stored.entry.as_ref()?.key.clone(), stored))));
         }
         Ok(holders)
     }

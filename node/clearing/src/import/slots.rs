@@ -81,6 +81,10 @@ pub(super) enum Slot<'a> {
     Decided(Outcome),
 }
 
+pub(super) fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s Draft<'a>> {
+    slots.iter().filter_map(Slot::draft)
+}
+
 impl<'a> Slot<'a> {
     pub(super) fn draft(&self) -> Option<&Draft<'a>> {
         if let Self::Waiting(draft) = self { Some(draft) } else { None }

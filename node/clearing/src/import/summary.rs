@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use futures::{StreamExt, TryStreamExt, stream};
 use tercet_proto::canonical::{BusinessDate, Hash};
 use tercet_proto::client::ClientError;
 use tercet_proto::limits::MAX_FIND_REFERENCES;
@@ -16,7 +15,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
 
-use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::books::{Books, concurrently};
 use super::claims;
 use crate::holds::booked_as;
 use crate::once;
@@ -107,8 +106,7 @@ impl EarlierClaims {
         let summary = Summary::find(books, date).await?;
         let (listed, from_seq) = summary.as_ref().map(Summary::reads).unwrap_or_default();
         let listed = listed.into_iter().map(|seq| once::get(books.client, &books.journal, By::Seq(seq)));
-        let mut notes: Vec<_> =
-            stream::iter(Vec::from_iter(listed)).buffered(LOOKUPS_IN_FLIGHT).try_collect().await?;
+        let mut notes = concurrently(listed.collect()).await?;
         let found = books.find(&references, (Some(date), Some(date)), from_seq).await?;
         let may_be_open = |seq| summary.iter().all(|it| seq > it.through_seq || it.listed.contains(&seq));
         let found = found.unwrap_or_default().entries.into_iter();
