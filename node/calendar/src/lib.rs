@@ -70,6 +70,12 @@ pub fn days_between(earlier: BusinessDate, later: BusinessDate) -> (usize, usize
     (between().count(), between().filter(|day| weekday_number(day.weekday()) < 5).count())
 }
 
+/// The date that lies `days` after another, or before it if that is negative. None: it is out of range.
+#[must_use]
+pub fn plus_days(date: BusinessDate, days: i32) -> Option<BusinessDate> {
+    business(civil(date).checked_add(SignedDuration::from_hours(24 * i64::from(days))).ok()?)
+}
+
 /// Whether a date has begun anywhere on earth.
 #[must_use]
 pub fn has_begun(date: BusinessDate, now: i64) -> bool {

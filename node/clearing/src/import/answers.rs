@@ -51,19 +51,14 @@ struct Summary<'a> {
 
 /// A hash of what a part asks for.
 fn id_of(part: &Part<'_>) -> String {
-    let (mut asked, mut bytes) = (Sha256::default(), Vec::new());
+    let mut asked = Sha256::default();
     for it in part.transactions() {
-        bytes.clear();
-        for text in
-            [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id].iter().chain(&it.addressed)
-        {
-            bytes.extend_from_slice(text.as_bytes());
-            bytes.push(0);
-        }
-        bytes.extend(it.date.map_or(0, |date| date.number()).to_le_bytes());
-        bytes.extend(it.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
-        bytes.extend(it.amount.map_or([0; 3], |amount| amount.currency.code));
-        asked.update(&bytes);
+        let [from, to] = it.addressed;
+        let texts = [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id, from, to];
+        asked.update(texts.join("\0") + "\0");
+        asked.update(it.date.map_or(0, |date| date.number()).to_le_bytes());
+        asked.update(it.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
+        asked.update(it.amount.map_or([0; 3], |amount| amount.currency.code));
     }
     derived_id(&[part.kind.name().as_bytes(), part.id.as_bytes(), &asked.finalize()])
 }

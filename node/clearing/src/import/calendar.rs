@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use tercet_calendar::plus_days;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use time::{Date, Month};
 
 use crate::context::Journals;
 use crate::failure::Failure;
@@ -83,29 +83,14 @@ pub(super) fn date_text(date: Option<BusinessDate>) -> String {
     date.map(|date| date.to_string()).unwrap_or_default()
 }
 
-fn day_number(date: BusinessDate) -> Option<i32> {
-    let (number, part) = (date.number(), |part: u32| u8::try_from(part % 100).ok());
-    let month = Month::try_from(part(number / 100)?).ok()?;
-    Some(
-        Date::from_calendar_date(i32::try_from(number / 10_000).ok()?, month, part(number)?)
-            .ok()?
-            .to_julian_day(),
-    )
-}
-
-/// So many days after a date.
-pub(super) fn plus_days(date: BusinessDate, days: i32) -> Option<BusinessDate> {
-    BusinessDate::parse(&Date::from_julian_day(day_number(date)? + days).ok()?.to_string())
-}
-
 /// The two dates around a gap, if the payments before it are too early to begin a journal: at most half of all before a gap of more than two
 /// weeks, or a tenth before one that is longer than a long weekend.
 pub(super) fn outlying(payments: &BTreeMap<BusinessDate, u64>) -> Option<[BusinessDate; 2]> {
     let (all, mut before) = (payments.values().sum::<u64>(), 0);
     payments.iter().zip(payments.keys().skip(1)).find_map(|((date, count), next)| {
         before += count;
-        let gap = day_number(*next)? - day_number(*date)?;
-        (gap > 14 && 2 * before <= all || gap > 4 && 10 * before <= all).then_some([*date, *next])
+        let exceeds = |days| plus_days(*date, days).is_some_and(|later| later < *next);
+        (exceeds(14) && 2 * before <= all || exceeds(4) && 10 * before <= all).then_some([*date, *next])
     })
 }
 

@@ -31,15 +31,22 @@ pub(super) fn reference(date: BusinessDate) -> String {
     format!("{PREFIX}-{date}")
 }
 
-/// A note that is found by `reference`. It has no date yet.
-pub(super) fn note(key: String, reference: String, payload: Vec<u8>) -> v1::Entry {
-    let references = Some(v1::References { transaction_id: reference, ..Default::default() });
-    v1::Entry { key, kind: Kind::Note.into(), references, payload: payload.into(), ..v1::Entry::default() }
+/// A note on `date`. A search finds it by `reference`, unless that is empty.
+pub(super) fn note(key: String, reference: &str, date: BusinessDate, payload: Vec<u8>) -> v1::Entry {
+    let references = v1::References { transaction_id: reference.to_owned(), ..Default::default() };
+    v1::Entry {
+        key,
+        kind: Kind::Note.into(),
+        business_date: date.to_string(),
+        references: (!reference.is_empty()).then_some(references),
+        payload: payload.into(),
+        ..v1::Entry::default()
+    }
 }
 
 /// The same under a key that follows from the payload.
-pub(super) fn listing(reference: String, payload: Vec<u8>) -> v1::Entry {
-    note(format!("{reference}-{}", hex(&sha256(&payload)[..16])), reference, payload)
+pub(super) fn listing(reference: &str, date: BusinessDate, payload: Vec<u8>) -> v1::Entry {
+    note(format!("{reference}-{}", hex(&sha256(&payload)[..16])), reference, date, payload)
 }
 
 /// The note that claims the keys of drafts.
@@ -53,9 +60,9 @@ pub(super) fn claim<'d, 'a: 'd>(
         payload.push(draft.attempt);
         payload.extend(draft.marks().cycle().take(2).flat_map(|mark| mark.0));
     }
-    let mut note = listing(reference(date), payload);
+    let mut note = listing(&reference(date), date, payload);
     note.references.get_or_insert_default().instruction_id = RULES.to_owned();
-    v1::Entry { business_date: date.to_string(), ..note }
+    note
 }
 
 /// Whether an entry is a claim of version 0.3.0, which refused some true payments.
@@ -66,8 +73,7 @@ pub(super) fn is_of_strict_release(entry: &v1::Entry) -> bool {
 
 /// The note that voids a claim.
 pub(super) fn void((key, attempt): Claimed, date: BusinessDate) -> v1::Entry {
-    let note = note(key.text(attempt), reference(date), b"claimed by an import that did not go on".into());
-    v1::Entry { business_date: date.to_string(), ..note }
+    note(key.text(attempt), &reference(date), date, b"claimed by an import that did not go on".into())
 }
 
 /// The claims that an entry makes, each with its marks.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use futures::TryStreamExt;
 
+use tercet_calendar::plus_days;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
@@ -17,8 +18,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, concurrently, detached};
-use super::calendar::plus_days;
-use super::claims;
 use super::entries::{Draft, mark_of_return};
 use super::history::History;
 use super::input::Instruction;
@@ -29,7 +28,7 @@ use super::causes::{Cause, Finality};
 use super::repetitions::{self, Fingerprints, Shared};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot, drafts};
 use super::twins::{Finding, Kinship, by_holder, judge};
-use super::versions;
+use super::{claims, rejections, versions};
 use crate::failure::Failure;
 use crate::holds::{booked_as, fate_of};
 use crate::once::{append, append_named, is_refused_as};
@@ -244,9 +243,10 @@ impl<'b> Guard<'b> {
     ) -> Result<bool, ClientError> {
         causes.retain(|(it, _)| it.date.is_some_and(|date| self.books.records_rejections(date)));
         let mut last_seq = None;
-        for note in self.history.rejections.notes(&causes) {
-            let dated = |date: BusinessDate| v1::Entry { business_date: date.to_string(), ..note.clone() };
-            last_seq = self.append_note(dated).await?.map(|(seq, _)| seq).max(last_seq);
+        for (date, payload) in self.history.rejections.payloads(&causes) {
+            let note = |today| claims::listing(&rejections::reference(date), today, payload.clone());
+            let Some((seq, note)) = self.append_note(note).await? else { break };
+            last_seq = last_seq.max(Some(seq));
             self.history.rejections.observe(&note);
         }
         if last_seq.is_some() {

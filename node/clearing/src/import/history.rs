@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use tercet_calendar::plus_days;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
 use tercet_proto::limits::MAX_FIND_REFERENCES;
@@ -17,7 +18,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, Dates};
-use super::calendar::{date_text, plus_days};
+use super::calendar::date_text;
 use super::claims::{self, Claims, WantedMarks};
 use super::entries::{self, Draft};
 use super::keys::{Key, Mark, has_only_position, is_given};

@@ -12,8 +12,6 @@ use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
 use super::causes::{Cause, Finality, RECORDED_CODES};
-use super::claims;
-
 use super::input::Instruction;
 use super::keys::{Key, has_only_position, is_given};
 use super::verdict::Verdict;
@@ -66,8 +64,8 @@ impl Rejections {
         self.find(it).filter(|_| cause.finality() == Finality::Pending).unwrap_or(cause)
     }
 
-    /// The NOTEs, still without a date, for those of some rejections that have to be recorded and are not.
-    pub(super) fn notes(&self, rejected: &[(&Instruction<'_>, Cause)]) -> Vec<v1::Entry> {
+    /// By date, the payloads of the NOTEs for those of some rejections that have to be recorded and are not.
+    pub(super) fn payloads(&self, rejected: &[(&Instruction<'_>, Cause)]) -> BTreeMap<BusinessDate, Vec<u8>> {
         let mut payloads = BTreeMap::<BusinessDate, Vec<u8>>::new();
         for &(it, cause) in rejected {
             let code = Verdict::Unrecorded(cause).reason(it).map(|reason| reason.code);
@@ -82,6 +80,6 @@ impl Rejections {
                 payloads.entry(date).or_default().extend(hash.0.into_iter().chain([place]));
             }
         }
-        payloads.into_iter().map(|(date, payload)| claims::listing(reference(date), payload)).collect()
+        payloads
     }
 }

@@ -48,9 +48,7 @@ impl Summary {
     fn to_note(&self, date: BusinessDate, today: BusinessDate) -> v1::Entry {
         let mut payload = [&self.through_seq.to_le_bytes()[..], &self.chain_hash].concat();
         payload.extend(self.listed.iter().flat_map(|seq| seq.to_le_bytes()));
-        let note =
-            claims::note(format!("{}-{}", reference(date), self.through_seq), reference(date), payload);
-        v1::Entry { business_date: today.to_string(), ..note }
+        claims::note(format!("{}-{}", reference(date), self.through_seq), &reference(date), today, payload)
     }
 
     fn parse(stored: &v1::StoredEntry) -> Option<Self> {

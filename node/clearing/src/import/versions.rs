@@ -13,15 +13,12 @@ use tercet_proto::canonical::{BusinessDate, Sha256};
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 
-use tercet_proto::v1::entry::Kind;
-
 use super::books::Books;
-use super::claims::WantedMarks;
+use super::claims::{WantedMarks, note};
 use super::entries::{Draft, Terms};
 use super::history::{History, message_mark};
 use super::input::{Instruction, Part};
-use super::keys::Key;
-use super::keys::has_only_position;
+use super::keys::{Key, has_only_position};
 use super::paid::Paid;
 use super::payload::asked_date;
 use super::slots::MAX_DRAFTS;
@@ -76,17 +73,7 @@ pub(super) fn definition(books: &Books<'_>, draft: &Draft<'_>) -> Option<v1::Ent
         draft.it.part.message().filter(|_| books.has_payment_rules && draft.entry.link.is_none())?;
     let delivered = forward::definition(draft.it.part.kind);
     let name = Some(message.type_name()).filter(|name| name.len() == delivered.len() && name != delivered)?;
-    Some(note(definition_key(&draft.entry)?, books.calendar.today?, name.into()))
-}
-
-fn note(key: String, date: BusinessDate, payload: bytes::Bytes) -> v1::Entry {
-    v1::Entry {
-        key,
-        kind: Kind::Note.into(),
-        business_date: date.to_string(),
-        payload,
-        ..v1::Entry::default()
-    }
+    Some(note(definition_key(&draft.entry)?, "", books.calendar.today?, name.into()))
 }
 
 /// The indexes of the messages that must book nothing.
@@ -121,11 +108,9 @@ pub(super) async fn changed(
             changed.insert(share.part);
         }
         if share.unrecorded > 0 && !changed.contains(&share.part) {
-            let (key, hash) = (
-                format!("{IMPORT_MESSAGE}-{}", hex(&key.0)),
-                hashes.entry(share.part).or_insert_with(|| hash(part)),
-            );
-            notes.push((share.part, note(key, books.calendar.entry_date(share.date), hash.clone())));
+            let key = format!("{IMPORT_MESSAGE}-{}", hex(&key.0));
+            let hash = hashes.entry(share.part).or_insert_with(|| hash(part));
+            notes.push((share.part, note(key, "", books.calendar.entry_date(share.date), hash.clone())));
         }
     }
     changed.extend(append_notes(books, &notes).await?);
@@ -190,27 +175,20 @@ fn indexes_by_key(part: &Part<'_>) -> HashMap<Key, usize> {
 }
 
 /// A hash of a message's payments, however the file is saved and whatever the journal declares.
-fn hash(part: &Part<'_>) -> bytes::Bytes {
+fn hash(part: &Part<'_>) -> Vec<u8> {
     let mut hasher = Sha256::default();
     for it in part.transactions() {
         let amount =
             minor_units(it.amount_text, 4).map_or_else(|_| it.amount_text.to_owned(), |it| it.to_string());
-        for text in
-            [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.date_text, it.currency, &amount]
-        {
-            hasher.update(text);
-            hasher.update([0]);
-        }
+        let texts =
+            [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.date_text, it.currency, &amount];
         let chain = it.particulars.chain;
-        let banks = [chain.instructing, chain.debtor_agent, chain.debtor, chain.instructed];
-        for bank in
-            banks.into_iter().chain(chain.intermediaries).chain([chain.creditor_agent, chain.creditor])
-        {
-            hasher.update(bank_name(bank.unwrap_or_default()).as_bytes());
-            hasher.update([0]);
-        }
+        let banks = [chain.instructing, chain.debtor_agent, chain.debtor, chain.instructed].into_iter();
+        let banks = banks.chain(chain.intermediaries).chain([chain.creditor_agent, chain.creditor]);
+        let banks = Vec::from_iter(banks.map(|bank| bank_name(bank.unwrap_or_default())));
+        hasher.update(format!("{}\0{}\0", texts.join("\0"), banks.join("\0")));
     }
-    bytes::Bytes::copy_from_slice(&hasher.finalize())
+    hasher.finalize().to_vec()
 }
 
 /// Returns the parts whose note has lost its key to another version. A note that is recorded as refused keeps its key, and serves as well.
