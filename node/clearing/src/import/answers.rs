@@ -69,7 +69,7 @@ impl<'a> Summary<'a> {
         for (it, verdict) in part.transactions().zip(verdicts) {
             said.update(verdict.status().code());
             said.update(verdict.reason(&it).map_or("", |reason| reason.code));
-            said.update(verdict.entry().map_or(0, |entry| entry.seq).to_le_bytes());
+            said.update(verdict.entry.map_or(0, |entry| entry.seq).to_le_bytes());
             counts.add(verdict.status());
             // Empty once two senders differ.
             sender = Some(
@@ -82,7 +82,7 @@ impl<'a> Summary<'a> {
             verdicts: hex(&said.finalize()),
             sender,
             is_member: part.message().zip(sender).is_some_and(|(it, bank)| it.names_as_member(bank)),
-            recorded_at_us: verdicts.iter().filter_map(|it| Some(it.entry()?.recorded_at_us)).max(),
+            recorded_at_us: verdicts.iter().filter_map(|it| Some(it.entry?.recorded_at_us)).max(),
             group: GroupStatus { message_id: &part.id, message_type, counts, reason: part.fault() },
         }
     }

@@ -262,7 +262,7 @@ impl<'b> Guard<'b> {
             let Slot::Waiting(draft) = slot else { return Ok::<_, ClientError>(()) };
             let mut outcome = None;
             for key in draft.former_key.take().into_iter().chain(draft.bar.map(|_| draft.key)) {
-                let is_own = |found: &Outcome| found.verdict.cause() != Some(Cause::KeyTaken);
+                let is_own = |found: &Outcome| found.verdict.cause != Some(Cause::KeyTaken);
                 let found = books.find_attempt(key, |stored| by_holder(draft, &stored).filter(is_own));
                 outcome = found.await?.or(outcome);
             }
@@ -376,24 +376,14 @@ impl<'b> Guard<'b> {
     pub(super) async fn remark_repetitions(
         &self,
         slots: &mut [Slot<'_>],
-        prints: &[Option<Fingerprints>],
+        prints: &[Fingerprints],
     ) -> Result<(), ClientError> {
         let mut suspects = Vec::new();
         for (slot, prints) in slots.iter_mut().zip(prints) {
-            let Slot::Decided(Outcome {
-                verdict, remark: remark @ (None | Some(Remark::Uncompared)), ..
-            }) = slot
-            else {
-                continue;
-            };
-            let (Some(own), Some(prints)) = (verdict.entry().filter(|_| verdict.cause().is_none()), prints)
-            else {
-                continue;
-            };
-            let earlier = |print: &repetitions::Fingerprint| {
-                self.history.seqs(print.mark()).filter(|seq| *seq < own.seq).take(LOOKALIKES)
-            };
-            let seqs: Vec<u64> = prints.iter().flatten().flat_map(earlier).collect();
+            let Some(Outcome { verdict, remark, .. }) = slot.outcome() else { continue };
+            let (Some(own), None | Some(Remark::Uncompared)) = (verdict.booking(), *remark) else { continue };
+            let earlier = |mark| self.history.seqs(mark).filter(|seq| *seq < own.seq).take(LOOKALIKES);
+            let seqs: Vec<u64> = prints.iter().flatten().flat_map(|print| earlier(print.mark())).collect();
             suspects.extend((!seqs.is_empty()).then_some((remark, prints, seqs)));
         }
         let (wanted, mut booked) =
@@ -421,12 +411,8 @@ impl<'b> Guard<'b> {
         since: Option<BusinessDate>,
     ) -> Result<(), ClientError> {
         if self.books.is_indexed && self.known + slots.len() > ALWAYS_ASKED {
-            let known = slots.iter().filter_map(|slot| match slot {
-                Slot::Decided(outcome) if outcome.is_known => {
-                    Some((outcome.verdict.entry()?.seq, outcome.key.as_str()))
-                }
-                _ => None,
-            });
+            let known = slots.iter_mut().filter_map(Slot::outcome).filter(|outcome| outcome.is_known);
+            let known = known.filter_map(|outcome| Some((outcome.verdict.entry?.seq, outcome.key.as_str())));
             self.history.find_reversals(&known.collect::<Vec<_>>(), since).await?;
         }
         let (books, mut asked) = (self.books, Vec::new());
@@ -440,9 +426,8 @@ impl<'b> Guard<'b> {
             }
             Ok(())
         };
-        for slot in slots {
-            let Slot::Decided(outcome) = slot else { continue };
-            if outcome.is_known && outcome.verdict.cause().is_none() {
+        for outcome in slots.iter_mut().filter_map(Slot::outcome) {
+            if outcome.is_known && outcome.verdict.cause.is_none() {
                 self.known += 1;
                 let is_seen =
                     Key::parse(&outcome.key).is_some_and(|(key, _)| self.history.reversed.contains(&key));

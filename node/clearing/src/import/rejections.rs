@@ -68,7 +68,7 @@ impl Rejections {
     pub(super) fn payloads(&self, rejected: &[(&Instruction<'_>, Cause)]) -> BTreeMap<BusinessDate, Vec<u8>> {
         let mut payloads = BTreeMap::<BusinessDate, Vec<u8>>::new();
         for &(it, cause) in rejected {
-            let code = Verdict::Unrecorded(cause).reason(it).map(|reason| reason.code);
+            let code = Verdict::unrecorded(cause).reason(it).map(|reason| reason.code);
             // A journal may get a currency that a file is at fault for.
             let may_pass =
                 cause.finality() == Finality::Recorded || cause == Cause::Fault && code == Some("AM03");

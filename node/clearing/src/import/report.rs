@@ -223,14 +223,14 @@ impl<'a> Report<'a> {
             _ if outcome.is_known => &mut tally.known,
             _ => &mut tally.booked,
         } += 1;
-        tally.malformed += u64::from(verdict.cause() == Some(Cause::Fault));
-        if let (Status::Changed, Some(entry)) = (verdict.status(), verdict.entry()) {
+        tally.malformed += u64::from(verdict.cause == Some(Cause::Fault));
+        if let (Status::Changed, Some(entry)) = (verdict.status(), verdict.entry) {
             *tally.rolled.entry(entry.date).or_default() += 1;
         }
         let (status, reason) = (verdict.status().code(), verdict.reason(it));
         let count = tally.rejected + tally.pending;
         if let Some(StatusReason { code, sentence }) = reason.as_ref().filter(|_| count <= FAULTS_SHOWN) {
-            let bank = match verdict.cause() {
+            let bank = match verdict.cause {
                 Some(Cause::UnknownPayer) => advice_on_unknown(part, it.debited_agent),
                 Some(Cause::UnknownPayee) => advice_on_unknown(part, it.credited_agent),
                 Some(Cause::Test) => "; --allow-test books it".to_owned(),
@@ -257,16 +257,16 @@ impl<'a> Report<'a> {
         if !self.listener.wants_findings() {
             return Ok(());
         }
-        let entry = verdict.entry().map(|entry| Recorded {
+        let entry = verdict.entry.map(|entry| Recorded {
             key: &outcome.key,
             seq: entry.seq,
-            session: entry.session,
+            session: outcome.session,
             accounting_date: entry.date.to_string(),
             replayed: outcome.is_known,
         });
         let (reason, why) = reason.as_ref().map_or(("", ""), |reason| (reason.code, &reason.sentence));
         let mut described = Described::of(it);
-        let doubt = verdict.cause().filter(|cause| cause.doubt().is_some());
+        let doubt = verdict.cause.filter(|cause| cause.doubt().is_some());
         described
             .warnings
             .extend(remarks.into_iter().chain(doubt.map(|cause| advice_on_doubt(it, cause)[2..].to_owned())));
@@ -285,7 +285,7 @@ impl<'a> Report<'a> {
             Remark::OtherBanks => format!("{key} is booked between other banks than {} and {}", printable(it.debited_agent), printable(it.credited_agent)),
         }));
         for bank in [it.debited_agent, it.credited_agent] {
-            if outcome.verdict.cause().is_none()
+            if outcome.verdict.cause.is_none()
                 && banks.is_undeclared_branch(bank)
                 && self.branches.insert(bank.to_owned())
             {

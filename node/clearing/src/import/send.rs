@@ -94,7 +94,7 @@ impl<'b> Sender<'b> {
         let since = drafts(all).map(|draft| draft.date).min();
         self.guard.begin(all).await?;
         let print = |draft: &Draft<'_>| repetitions::of_entry(&draft.entry, &self.books.banks);
-        let prints = Vec::from_iter(all.iter().map(|slot| slot.draft().map(print)));
+        let prints = Vec::from_iter(all.iter().map(|slot| slot.draft().map(print).unwrap_or_default()));
         let mut slots = &mut *all;
         while !slots.is_empty() {
             self.guard.judge(slots).await?;
@@ -111,10 +111,7 @@ impl<'b> Sender<'b> {
             self.decide(request).await.map_err(|failure| {
                 if self.is_in_doubt { Failure::new(FailureKind::Unknown, failure.message) } else { failure }
             })?;
-            let entries = request.iter().filter_map(|slot| match slot {
-                Slot::Decided(outcome) => outcome.verdict.entry(),
-                Slot::Waiting(_) => None,
-            });
+            let entries = request.iter_mut().filter_map(|slot| slot.outcome()?.verdict.entry);
             self.newest_seq = entries.fold(self.newest_seq, |newest, entry| newest.max(entry.seq));
             self.guard.history.catch_up(Some(self.newest_seq)).await?;
             slots = rest;
@@ -205,21 +202,14 @@ impl<'b> Sender<'b> {
             let Some(draft) = slot.draft().filter(|_| receipt.seq > 0) else { continue };
             let is_known = receipt.replayed && receipt.seq <= self.newest_seq;
             self.guard.history.appended(receipt.seq, &draft.entry, draft.marks);
-            let v1::Receipt { seq, key, recorded_at_us, session, accounting_date, refused, replayed, .. } =
-                receipt;
-            let stored = v1::StoredEntry {
-                seq,
-                recorded_at_us,
-                session,
-                accounting_date,
-                refused,
-                ..Default::default()
-            };
+            let v1::Receipt { seq, key, recorded_at_us, session, accounting_date, refused, .. } = receipt;
+            let stored =
+                v1::StoredEntry { seq, recorded_at_us, accounting_date, refused, ..Default::default() };
             let verdict = Verdict::of_entry(&stored, draft.date);
-            let uncompared = || replayed.then(|| Remark::of_details(draft, &draft.entry))?;
+            let uncompared = || receipt.replayed.then(|| Remark::of_details(draft, &draft.entry))?;
             let remark =
-                draft.similar.map(Remark::Similar).or_else(uncompared).filter(|_| verdict.cause().is_none());
-            *slot = Slot::Decided(Outcome { verdict, key, is_known, remark });
+                draft.similar.map(Remark::Similar).or_else(uncompared).filter(|_| verdict.cause.is_none());
+            *slot = Slot::Decided(Outcome { verdict, key, session, is_known, remark });
             has_advanced = true;
         }
         has_advanced

@@ -16,8 +16,9 @@ pub(super) const MAX_DRAFTS: usize = 2_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) verdict: Verdict,
-    /// The key of its entry. Empty: it has none.
+    /// The key and the session of its entry. The key is empty if it has none.
     pub(super) key: String,
+    pub(super) session: u32,
     /// Whether that entry was in the journal before.
     pub(super) is_known: bool,
     pub(super) remark: Option<Remark>,
@@ -64,13 +65,15 @@ impl Outcome {
         } else {
             stored.entry.as_ref().and_then(|entry| Remark::of_details(draft, entry))
         };
-        Self { verdict: Verdict::of_entry(stored, draft.date), key: key.to_owned(), is_known: true, remark }
+        let verdict = Verdict::of_entry(stored, draft.date);
+        Self { verdict, key: key.to_owned(), session: stored.session, is_known: true, remark }
     }
 }
 
 impl From<Cause> for Outcome {
     fn from(cause: Cause) -> Self {
-        Self { verdict: Verdict::Unrecorded(cause), key: String::new(), is_known: false, remark: None }
+        let verdict = Verdict::unrecorded(cause);
+        Self { verdict, key: String::new(), session: 0, is_known: false, remark: None }
     }
 }
 
@@ -88,6 +91,10 @@ pub(super) fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s 
 impl<'a> Slot<'a> {
     pub(super) fn draft(&self) -> Option<&Draft<'a>> {
         if let Self::Waiting(draft) = self { Some(draft) } else { None }
+    }
+
+    pub(super) fn outcome(&mut self) -> Option<&mut Outcome> {
+        if let Self::Decided(outcome) = self { Some(outcome) } else { None }
     }
 
     pub(super) fn draft_mut(&mut self) -> Option<&mut Draft<'a>> {

@@ -23,7 +23,6 @@ use super::keys::{Key, LAST_ATTEMPT, is_imported};
 use super::paid::Paid;
 use super::payload::{Kept, asked_date};
 use super::slots::Outcome;
-use super::verdict::Verdict;
 
 /// What the entry that has a draft's key makes of the draft. None: it leaves the next suffix, because it is a refused transaction of
 /// another message, the note that voids a claim, or the return of another payee.
@@ -259,9 +258,9 @@ pub(super) fn judge(draft: &Draft<'_>, entries: &[&v1::StoredEntry]) -> Finding 
         Some((attempt, by_holder(draft, stored)))
     }));
     let outcomes = own.iter().filter_map(|(_, outcome)| outcome.as_ref());
-    match outcomes.min_by_key(|it| (!it.is_known, it.verdict.cause() == Some(Cause::KeyTaken))) {
-        Some(Outcome { verdict: Verdict::Unrecorded(cause), .. }) => return Finding::Duplicate(*cause),
-        Some(known) => return Finding::Known(known.clone()),
+    match outcomes.min_by_key(|it| (!it.is_known, it.verdict.cause == Some(Cause::KeyTaken))) {
+        Some(known) if known.is_known => return Finding::Known(known.clone()),
+        Some(other) => return Finding::Duplicate(other.verdict.cause.unwrap_or(Cause::KeyTaken)),
         None => {}
     }
     let mut kin = Vec::from_iter(entries.iter().map(|stored| (kinship(draft, stored), *stored)));

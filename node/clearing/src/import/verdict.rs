@@ -10,26 +10,22 @@ use tercet_proto::v1;
 
 use super::causes::{Cause, Finality};
 
-/// The entry that a transaction has in the journal, booked or refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Recorded {
-    pub(super) seq: u64,
-    pub(super) recorded_at_us: i64,
-    pub(super) session: u32,
-    /// The business date in which it lies.
-    pub(super) date: BusinessDate,
-}
-
 /// What has become of a transaction. One is kept for each of a message's transactions, so it owns no text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// It has an entry. Without a cause, that is booked.
-    Recorded { entry: Recorded, cause: Option<Cause>, is_rolled: bool },
-    /// It has none.
-    Unrecorded(Cause),
+pub(super) struct Verdict {
+    /// The entry that it has in the journal, booked or refused.
+    pub(super) entry: Option<Booking>,
+    /// None: it is booked.
+    pub(super) cause: Option<Cause>,
+    is_rolled: bool,
 }
 
 impl Verdict {
+    /// The verdict on a transaction that has no entry.
+    pub(super) const fn unrecorded(cause: Cause) -> Self {
+        Self { entry: None, cause: Some(cause), is_rolled: false }
+    }
+
     /// The verdict on an entry that has asked for the business date `asked`. Its first posting is the debit.
     pub(super) fn of_entry(stored: &v1::StoredEntry, asked: BusinessDate) -> Self {
         let cause = stored.refused.as_ref().map(|told| {
@@ -40,42 +36,22 @@ impl Verdict {
                 refused => Cause::Refused(refused.map_or(Reason::EntryRefused, |refused| refused.reason)),
             }
         });
-        let v1::StoredEntry { seq, recorded_at_us, session, .. } = *stored;
+        let v1::StoredEntry { seq, recorded_at_us, .. } = *stored;
         let date = BusinessDate::parse(&stored.accounting_date).unwrap_or(asked);
-        Self::Recorded {
-            entry: Recorded { seq, recorded_at_us, session, date },
-            cause,
-            is_rolled: date != asked,
-        }
-    }
-
-    /// None: it is booked.
-    pub(super) const fn cause(self) -> Option<Cause> {
-        match self {
-            Self::Recorded { cause, .. } => cause,
-            Self::Unrecorded(cause) => Some(cause),
-        }
-    }
-
-    pub(super) const fn entry(self) -> Option<Recorded> {
-        match self {
-            Self::Recorded { entry, .. } => Some(entry),
-            Self::Unrecorded(_) => None,
-        }
+        Self { entry: Some(Booking { seq, recorded_at_us, date }), cause, is_rolled: date != asked }
     }
 
     /// Where it is booked.
     pub(super) fn booking(self) -> Option<Booking> {
-        let Recorded { seq, recorded_at_us, date, .. } = self.entry().filter(|_| self.cause().is_none())?;
-        Some(Booking { seq, recorded_at_us, date })
+        self.entry.filter(|_| self.cause.is_none())
     }
 
     pub(super) fn status(self) -> Status {
-        match (self.cause().map(Cause::finality), self) {
-            (Some(Finality::Pending), _) => Status::Pending,
-            (Some(_), _) => Status::Rejected,
-            (None, Self::Recorded { is_rolled: true, .. }) => Status::Changed,
-            (None, _) => Status::Accepted,
+        match self.cause.map(Cause::finality) {
+            Some(Finality::Pending) => Status::Pending,
+            Some(_) => Status::Rejected,
+            None if self.is_rolled => Status::Changed,
+            None => Status::Accepted,
         }
     }
 
@@ -83,7 +59,7 @@ impl Verdict {
     pub(super) fn reason(self, transaction: &Transaction<'_>) -> Option<StatusReason> {
         let (code, sentence) = match &transaction.fault {
             Some(fault) => (fault.code.code(), fault.sentence.as_str()),
-            None => self.cause().map(Cause::answer).map(|(_, code, sentence)| (code, sentence))?,
+            None => self.cause.map(Cause::answer).map(|(_, code, sentence)| (code, sentence))?,
         };
         Some(StatusReason { code, sentence: sentence.to_owned() })
     }
@@ -151,7 +127,7 @@ mod tests {
             (Cause::Announcement, ("RJCT", "AG03")),
             (Cause::KeyTaken, ("RJCT", "AM05")),
         ] {
-            assert_eq!(answer(Verdict::Unrecorded(cause)), expected);
+            assert_eq!(answer(Verdict::unrecorded(cause)), expected);
         }
     }
 }
