@@ -7,14 +7,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
 use tercet_iso20022::message::MessageType;
-use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::CurrencySpec;
 
-use super::causes::Cause;
 use super::files::InputFile;
 use super::input::{Instruction, Part, Reader};
 use super::repetitions::{self, Fingerprint};
 use super::report::{Described, FAULTS_SHOWN, Finding, Listener};
+use super::verdict::reason;
 use crate::failure::Failure;
 use crate::text::counted;
 use tercet_proto::money::format_amount;
@@ -71,10 +70,7 @@ pub(super) fn check<'f>(
     let mut check = Check { listener, parts, refused, seen, names };
     for file in files {
         check.names.push(file.shown());
-        match reader.read(file) {
-            Ok(parts) => parts.iter().try_for_each(|part| check.part(part))?,
-            Err(unreadable) => check.refuse(file, None, &unreadable.reason)?,
-        }
+        reader.read(file).iter().try_for_each(|part| check.part(part))?;
         check.listener.advance(file.bytes)?;
     }
     Ok((check.parts, check.refused))
@@ -82,31 +78,32 @@ pub(super) fn check<'f>(
 
 impl Check<'_> {
     fn part(&mut self, part: &Part<'_>) -> Result<(), Failure> {
-        part.warnings()
-            .iter()
-            .for_each(|warning| self.listener.warn(&format!("{}: {warning}", part.file.shown())));
-        if let Some(fault) = part.unhandled().or(part.fault().filter(|_| part.len() == 0)) {
-            return self.refuse(part.file, Some(part), &fault);
+        part.warnings().iter().for_each(|warning| self.listener.warn_of(part, warning));
+        if let Some(reason) = part.refusal().or(part.fault().filter(|_| part.len() == 0)) {
+            self.refused.files += 1;
+            let (refusal, why) = (reason.code, reason.sentence.as_str());
+            self.listener.warn_of(part, &format!("refused ({refusal}): {why}"));
+            self.row(part, None, String::new());
+            return self.listener.finding(&Finding::Checked {
+                described: Described::whole(part),
+                refusal,
+                why,
+            });
         }
         let before = self.refused.transactions;
         let mut sums: BTreeMap<CurrencySpec, i128> = BTreeMap::new();
         for it in part.transactions() {
-            let fault = it.fault.as_ref().map(|fault| (fault.code.code(), fault.sentence.as_str()));
-            let (refusal, why) = fault
-                .or(it.objection.map(Cause::answer).map(|(_, code, why)| (code, why)))
-                .unwrap_or_default();
+            let (refusal, why) = reason(&it, it.objection).unwrap_or_default();
             if !refusal.is_empty() {
                 self.refused.transactions += 1;
                 if self.refused.transactions <= FAULTS_SHOWN {
-                    self.listener.warn(&format!("{}:{}: {refusal}: {why}", part.file.shown(), it.line));
+                    self.listener.warn_at(&it, &format!("{refusal}: {why}"));
                 }
             } else if let Some(amount) = it.amount {
                 *sums.entry(amount.currency).or_default() += i128::from(amount.minor_units);
             }
             let repeated = if refusal.is_empty() { self.repeated(&it) } else { None };
-            repeated.iter().for_each(|warning| {
-                self.listener.warn(&format!("{}:{}: {warning}", part.file.shown(), it.line))
-            });
+            repeated.iter().for_each(|warning| self.listener.warn_at(&it, warning));
             if self.listener.wants_findings() {
                 let mut described = Described::of(&it);
                 described.warnings.extend(repeated);
@@ -124,7 +121,7 @@ impl Check<'_> {
             "nothing: a report".to_owned()
         };
         let counts = Some([part.len() as u64, self.refused.transactions - before]);
-        self.row(part.file, Some(part), counts, sums);
+        self.row(part, counts, sums);
         Ok(())
     }
 
@@ -146,24 +143,11 @@ impl Check<'_> {
         warning
     }
 
-    fn refuse(
-        &mut self,
-        file: &InputFile,
-        part: Option<&Part<'_>>,
-        reason: &StatusReason,
-    ) -> Result<(), Failure> {
-        self.refused.files += 1;
-        let (refusal, why) = (reason.code, reason.sentence.as_str());
-        self.listener.warn(&format!("{}: refused ({refusal}): {why}", file.shown()));
-        self.row(file, part, None, String::new());
-        self.listener.finding(&Finding::Checked { described: Described::whole(file, part), refusal, why })
-    }
-
-    fn row(&mut self, file: &InputFile, part: Option<&Part<'_>>, counts: Option<[u64; 2]>, sums: String) {
+    fn row(&mut self, part: &Part<'_>, counts: Option<[u64; 2]>, to_book: String) {
         if !self.listener.wants_findings() {
-            let (kind, id) =
-                part.map(|part| (part.type_name(), format!("{:.35}", &part.id))).unwrap_or_default();
-            self.parts.push(CheckedPart { path: file.path.clone(), kind, id, counts, to_book: sums });
+            let path = part.file.path.clone();
+            let id = format!("{:.35}", part.id);
+            self.parts.push(CheckedPart { path, kind: part.type_name(), id, counts, to_book });
         }
     }
 }

@@ -63,7 +63,7 @@ impl Survey {
         let mut survey = Self::default();
         for file in files.iter().rev() {
             // The import says what is wrong with a file.
-            let parts = reader.read(file).unwrap_or_default();
+            let parts = reader.read(file);
             for part in parts.iter().filter(|part| part.kind.moves_money()) {
                 for it in part.transactions().filter(|it| it.fault.is_none() && it.objection.is_none()) {
                     let is_return = part.kind == MessageType::Pacs004;

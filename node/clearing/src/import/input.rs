@@ -28,7 +28,7 @@ use crate::participants::Banks;
 use crate::text::hex;
 use tercet_proto::canonical::sha256;
 
-/// One message, or the table of a file.
+/// One message, the table of a file, or a whole file that is not used.
 #[derive(Debug)]
 pub(super) struct Part<'f> {
     pub(super) file: &'f InputFile,
@@ -37,7 +37,7 @@ pub(super) struct Part<'f> {
     pub(super) kind: MessageType,
     /// `MsgId`. A table has none.
     pub(super) id: String,
-    content: Content,
+    pub(super) content: Content,
     /// The payments of a group return, once they have been looked for.
     pub(super) group: Option<Group>,
     /// What its answer from before this import says, once that was needed.
@@ -54,12 +54,16 @@ pub(super) struct Said {
 }
 
 #[derive(Debug)]
-enum Content {
+pub(super) enum Content {
     Message(Box<Message>),
     Table(Box<Payments>, Form, Columns),
     Other(OtherMessage),
     /// The instructions of a hidden or temporary file.
     PassedOver,
+    /// A file that cannot be read, with the line and the cause. If it is XML, its sender expects a pacs.002.
+    Unreadable(String, Option<Form>),
+    /// A file that may be complete later, and so gets no answer yet. The text says what is missing.
+    HeldBack(String),
 }
 
 /// What the journal and the flags mean for the transactions of a file.
@@ -135,27 +139,10 @@ impl<'a> Deref for Instruction<'a> {
     }
 }
 
-/// A file of which nothing is used.
-#[derive(Debug)]
-pub(super) struct Unreadable {
-    /// FF01, with the line and the cause.
-    pub(super) reason: StatusReason,
-    /// Whether it is XML, so that its sender expects a pacs.002.
-    pub(super) is_xml: bool,
-    /// Whether it may be whole later. Then it gets no answer.
-    pub(super) is_held_back: bool,
-}
-
-impl Unreadable {
-    fn new(cause: &impl ToString, is_xml: bool) -> Self {
-        let reason = StatusReason { code: FaultCode::Unreadable.code(), sentence: cause.to_string() };
-        Self { reason, is_xml, is_held_back: false }
-    }
-}
-
-impl From<FileError> for Unreadable {
+impl From<FileError> for Content {
     fn from(error: FileError) -> Self {
-        Self::new(&error, !matches!(error.cause, read::Cause::Io(_) | read::Cause::TooLarge))
+        let is_xml = !matches!(error.cause, read::Cause::Io(_) | read::Cause::TooLarge);
+        Self::Unreadable(error.to_string(), is_xml.then_some(Form::Xml))
     }
 }
 
@@ -186,58 +173,43 @@ impl<'f> Reader<'f> {
     }
 
     /// The parts of a file. One that is passed over has a part only if it is complete, and asks for something.
-    pub(super) fn read(&mut self, file: &'f InputFile) -> Result<Vec<Part<'f>>, Unreadable> {
-        if self.kept.first().is_some_and(|part| part.file.path == file.path) {
-            return Ok(std::mem::take(&mut self.kept));
+    pub(super) fn read(&mut self, file: &'f InputFile) -> Vec<Part<'f>> {
+        if self.kept.first().is_some_and(|part| part.file.path == file.path && !part.is_unread()) {
+            return std::mem::take(&mut self.kept);
         }
         self.kept.clear();
-        let contents = self.contents(file);
+        let contents = self.contents(file).unwrap_or_else(|unread| vec![unread]);
         let part = |content| Part::new(file, self.rules.clone(), content);
-        let parts = contents.map(|contents| contents.into_iter().map(part).collect::<Vec<_>>());
+        let mut parts = contents.into_iter().map(part);
         if !file.is_passed_over {
-            return parts;
+            return parts.collect();
         }
-        let asks = |part: &Part<'_>| part.unhandled().is_some() || part.kind.moves_money() && part.len() > 0;
-        Ok(parts
-            .is_ok_and(|parts| parts.iter().any(asks))
-            .then(|| part(Content::PassedOver))
-            .into_iter()
-            .collect())
+        let asks =
+            |it: Part<'_>| it.refusal().is_some() && !it.is_unread() || it.kind.moves_money() && it.len() > 0;
+        Vec::from_iter(parts.any(asks).then(|| part(Content::PassedOver)))
     }
 
-    fn contents(&mut self, file: &'f InputFile) -> Result<Vec<Content>, Unreadable> {
+    fn contents(&mut self, file: &'f InputFile) -> Result<Vec<Content>, Content> {
         let before = self.rules.order.only_complete.then(|| complete::stamp(&file.path));
         let bytes = read::load(&file.path)?;
         let form = Form::of(&bytes);
-        let held_back =
-            before.and_then(|before| complete::check_marker(&file.path, before).err()).map(|sentence| {
-                Unreadable {
-                    reason: StatusReason { code: "NARR", sentence },
-                    is_xml: false,
-                    is_held_back: true,
-                }
-            });
-        match held_back {
-            Some(held_back) if !matches!(form, Form::Xml | Form::Xlsx) => Err(held_back),
-            held_back => self.parse(file, bytes, form).map_err(|unreadable| held_back.unwrap_or(unreadable)),
+        match before.and_then(|before| complete::check_marker(&file.path, before).err()) {
+            Some(missing) if !matches!(form, Form::Xml | Form::Xlsx) => Err(Content::HeldBack(missing)),
+            missing => self.parse(file, bytes, form).map_err(|it| missing.map_or(it, Content::HeldBack)),
         }
     }
 
-    fn parse(&mut self, file: &'f InputFile, bytes: Vec<u8>, form: Form) -> Result<Vec<Content>, Unreadable> {
+    fn parse(&mut self, file: &'f InputFile, bytes: Vec<u8>, form: Form) -> Result<Vec<Content>, Content> {
         if form != Form::Xml {
             // Also where the journal does not keep them, the other columns tell one payment from another.
-            let payments =
-                table::read_whole_payments(&bytes, &self.rules.order.table, &self.rules.currencies);
-            let payments = payments.map_err(|error| Unreadable::new(&error, false))?;
+            let Rules { order, currencies, .. } = &self.rules;
+            let payments = table::read_whole_payments(&bytes, &order.table, currencies)
+                .map_err(|error| Content::Unreadable(error.to_string(), Some(form)))?;
             if self.warned.insert(&file.path) {
-                let is_news = |warning: &&Warning| {
-                    !(self.rules.order.only_complete && matches!(warning, Warning::NoLineEnd(_)))
-                };
-                payments
-                    .warnings()
-                    .iter()
-                    .filter(is_news)
-                    .for_each(|warning| self.host.warn(&format!("{}: {warning}", file.shown())));
+                let is_news = |it: &&Warning| !(order.only_complete && matches!(it, Warning::NoLineEnd(_)));
+                for warning in payments.warnings().iter().filter(is_news) {
+                    self.host.warn(&format!("{}: {warning}", file.shown()));
+                }
             }
             let columns = Columns::from_table(&payments);
             return Ok(vec![Content::Table(Box::new(payments), form, columns)]);
@@ -256,7 +228,7 @@ impl<'f> Part<'f> {
         let (kind, id) = match &content {
             Content::Message(message) => (message.kind, message.id().to_owned()),
             Content::Table(..) => (MessageType::Pacs008, String::new()),
-            Content::Other(_) | Content::PassedOver => (MessageType::Pacs002, String::new()),
+            _ => (MessageType::Pacs002, String::new()),
         };
         Self { file, rules, kind, id, content, group: None, said: OnceLock::new() }
     }
@@ -278,7 +250,7 @@ impl<'f> Part<'f> {
             Content::Table(_, Form::Xlsx, _) => "xlsx".to_owned(),
             Content::Table(..) => "csv".to_owned(),
             Content::Other(other) => other.name.clone(),
-            Content::PassedOver => String::new(),
+            _ => String::new(),
         }
     }
 
@@ -288,7 +260,7 @@ impl<'f> Part<'f> {
             (_, Some(Ok(payments))) => payments.len(),
             (Content::Message(message), _) => message.len() + usize::from(message.group_return().is_some()),
             (Content::Table(payments, ..), _) => payments.len(),
-            (Content::Other(_) | Content::PassedOver, _) => 0,
+            _ => 0,
         }
     }
 
@@ -298,22 +270,26 @@ impl<'f> Part<'f> {
         Some(StatusReason { code: fault.code.code(), sentence: fault.sentence.clone() })
     }
 
+    /// Whether it stands for a file that could not be read, or not yet.
+    pub(super) fn is_unread(&self) -> bool {
+        matches!(self.content, Content::Unreadable(..) | Content::HeldBack(_))
+    }
+
     /// Why an import does nothing with it, although it may ask for something.
-    pub(super) fn unhandled(&self) -> Option<StatusReason> {
-        let sentence = match &self.content {
+    pub(super) fn refusal(&self) -> Option<StatusReason> {
+        const UNHANDLED: &str = "is not handled: only pacs.008, pacs.009 and pacs.004 are";
+        const HIDDEN: &str =
+            "it has instructions, but a hidden or temporary name: rename it, or take it away";
+        let (code, sentence) = match &self.content {
             Content::Other(other) if !other.is_report => {
-                format!(
-                    "line {}: {} is not handled: only pacs.008, pacs.009 and pacs.004 are",
-                    other.line,
-                    quote(&other.name)
-                )
+                ("AG03", format!("line {}: {} {UNHANDLED}", other.line, quote(&other.name)))
             }
-            Content::PassedOver => {
-                "it has instructions, but a hidden or temporary name: rename it, or take it away".to_owned()
-            }
+            Content::PassedOver => ("AG03", HIDDEN.to_owned()),
+            Content::Unreadable(why, _) => (FaultCode::Unreadable.code(), why.clone()),
+            Content::HeldBack(missing) => ("NARR", missing.clone()),
             _ => return None,
         };
-        Some(StatusReason { code: "AG03", sentence })
+        Some(StatusReason { code, sentence })
     }
 
     /// What the user must know of it, whatever becomes of its transactions. An import and `--check` print these, and put them into `--json`.

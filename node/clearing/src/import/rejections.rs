@@ -14,7 +14,7 @@ use tercet_storage::mutants::Mutant;
 use super::causes::{Cause, Finality, RECORDED_CODES};
 use super::input::Instruction;
 use super::keys::{Key, has_only_position, is_given};
-use super::verdict::Verdict;
+use super::verdict::reason;
 use crate::participants::bank_name;
 use crate::records::IMPORT_REJECTED;
 
@@ -68,7 +68,7 @@ impl Rejections {
     pub(super) fn payloads(&self, rejected: &[(&Instruction<'_>, Cause)]) -> BTreeMap<BusinessDate, Vec<u8>> {
         let mut payloads = BTreeMap::<BusinessDate, Vec<u8>>::new();
         for &(it, cause) in rejected {
-            let code = Verdict::unrecorded(cause).reason(it).map(|reason| reason.code);
+            let code = reason(it, Some(cause)).map(|(code, _)| code);
             // A journal may get a currency that a file is at fault for.
             let may_pass =
                 cause.finality() == Finality::Recorded || cause == Cause::Fault && code == Some("AM03");

@@ -12,8 +12,7 @@ use tercet_proto::canonical::BusinessDate;
 
 use super::causes::Cause;
 
-use super::files::InputFile;
-use super::input::{Instruction, Part};
+use super::input::{Content, Instruction, Part};
 use super::names::is_placeholder;
 use super::slots::{Outcome, Remark};
 use crate::failure::{Failure, FailureKind};
@@ -49,12 +48,12 @@ pub struct Described<'a> {
 
 impl<'a> Described<'a> {
     /// A file, or one of its messages, as a whole.
-    pub(super) fn whole(file: &InputFile, part: Option<&'a Part<'_>>) -> Self {
+    pub(super) fn whole(part: &'a Part<'_>) -> Self {
         Self {
-            file: file.name().into_owned(),
-            path: file.path.to_string_lossy().into_owned(),
-            message_type: part.map(Part::type_name).unwrap_or_default(),
-            message_id: part.map_or("", |part| &part.id),
+            file: part.file.name().into_owned(),
+            path: part.file.path.to_string_lossy().into_owned(),
+            message_type: part.type_name(),
+            message_id: &part.id,
             ..Self::default()
         }
     }
@@ -79,7 +78,7 @@ impl<'a> Described<'a> {
             minor_units: it.amount.map(|amount| amount.minor_units.to_string()).unwrap_or_default(),
             detail: it.detail(),
             warnings: if it.position == 1 { it.part.warnings() } else { Vec::new() },
-            ..Self::whole(it.part.file, Some(it.part))
+            ..Self::whole(it.part)
         }
     }
 }
@@ -132,6 +131,16 @@ pub trait Listener: Send {
     /// So many more bytes are done.
     fn advance(&mut self, _bytes: u64) -> Result<(), Failure> {
         Ok(())
+    }
+}
+
+impl dyn Listener + '_ {
+    pub(super) fn warn_of(&mut self, part: &Part<'_>, message: &str) {
+        self.warn(&format!("{}: {message}", part.file.shown()));
+    }
+
+    pub(super) fn warn_at(&mut self, it: &Instruction<'_>, message: &str) {
+        self.warn(&format!("{}:{}: {message}", it.part.file.shown(), it.line));
     }
 }
 
@@ -201,7 +210,7 @@ impl Tally {
 
 /// Counts what an import does, and tells its listener.
 pub(super) struct Report<'a> {
-    listener: &'a mut dyn Listener,
+    pub(super) listener: &'a mut dyn Listener,
     tally: Tally,
     /// The names that were taken for branches.
     branches: HashSet<String>,
@@ -230,30 +239,15 @@ impl<'a> Report<'a> {
         let (status, reason) = (verdict.status().code(), verdict.reason(it));
         let count = tally.rejected + tally.pending;
         if let Some(StatusReason { code, sentence }) = reason.as_ref().filter(|_| count <= FAULTS_SHOWN) {
-            let bank = match verdict.cause {
-                Some(Cause::UnknownPayer) => advice_on_unknown(part, it.debited_agent),
-                Some(Cause::UnknownPayee) => advice_on_unknown(part, it.credited_agent),
-                Some(Cause::Test) => "; --allow-test books it".to_owned(),
-                Some(Cause::ChangedRow) => {
-                    "; if its customers are the same, --assume-same-customers gives it its first answer"
-                        .to_owned()
-                }
-                Some(cause) if cause.doubt().is_some() => advice_on_doubt(it, cause),
-                _ if outcome.is_known => {
-                    "; that was its first answer, and is final: send it under a new MsgId or id".to_owned()
-                }
-                _ => String::new(),
-            };
+            let advice = advice(it, outcome).map(|advice| format!("; {advice}")).unwrap_or_default();
             let more = if count == FAULTS_SHOWN { "; further ones get no warning" } else { "" };
-            self.warn(&format!("{}:{}: {status} {code}: {sentence}{bank}{more}", part.file.shown(), it.line));
+            self.listener.warn_at(it, &format!("{status} {code}: {sentence}{advice}{more}"));
         }
         let remarks = self.remarks(it, outcome);
         // Importing an inbox again would say this of every row.
         let is_said = outcome.remark == Some(Remark::Uncompared)
             && self.uncompared.replace(part.file.path.clone()).is_some_and(|last| last == part.file.path);
-        for remark in remarks.iter().skip(is_said.into()) {
-            self.warn(&format!("{}:{}: {remark}", part.file.shown(), it.line));
-        }
+        remarks.iter().skip(is_said.into()).for_each(|remark| self.listener.warn_at(it, remark));
         if !self.listener.wants_findings() {
             return Ok(());
         }
@@ -266,10 +260,7 @@ impl<'a> Report<'a> {
         });
         let (reason, why) = reason.as_ref().map_or(("", ""), |reason| (reason.code, &reason.sentence));
         let mut described = Described::of(it);
-        let doubt = verdict.cause.filter(|cause| cause.doubt().is_some());
-        described
-            .warnings
-            .extend(remarks.into_iter().chain(doubt.map(|cause| advice_on_doubt(it, cause)[2..].to_owned())));
+        described.warnings.extend(remarks.into_iter().chain(advice_on_doubt(it, outcome)));
         self.listener.finding(&Finding::Imported { described, status, reason, why, entry })
     }
 
@@ -299,41 +290,22 @@ impl<'a> Report<'a> {
         remarks
     }
 
-    /// Prints the warnings of a part.
-    pub(super) fn warnings(&mut self, part: &Part<'_>) {
-        part.warnings().iter().for_each(|warning| self.warn(&format!("{}: {warning}", part.file.shown())));
-    }
-
-    /// Tells of a file that may not be complete yet.
-    pub(super) fn hold_back(&mut self, file: &InputFile, reason: &StatusReason) -> Result<(), Failure> {
-        self.tally.held_back += 1;
-        self.warn(&format!("{}: held back: {}", file.shown(), reason.sentence));
-        self.whole(Described::whole(file, None), Status::Pending, reason)
-    }
-
-    /// Tells of a file that cannot be read, of a part that is not handled, or of a message without transactions.
-    pub(super) fn refuse(
-        &mut self,
-        file: &InputFile,
-        part: Option<&Part<'_>>,
-        reason: &StatusReason,
-    ) -> Result<(), Failure> {
-        let is_unhandled = part.is_some_and(|part| part.unhandled().is_some());
-        *if is_unhandled { &mut self.tally.unhandled } else { &mut self.tally.unreadable } += 1;
-        self.warn(&format!("{}: refused ({}): {}", file.shown(), reason.code, reason.sentence));
-        if self.listener.wants_findings() {
-            self.whole(Described::whole(file, part), Status::Rejected, reason)
-        } else {
-            Ok(())
+    /// Tells of a part that is not used, or of a message without transactions.
+    pub(super) fn refuse(&mut self, part: &Part<'_>, reason: &StatusReason) -> Result<(), Failure> {
+        let refused = format!("refused ({})", reason.code);
+        let (count, status, what) = match part.content {
+            Content::HeldBack(_) => (&mut self.tally.held_back, Status::Pending, "held back"),
+            Content::Other(_) | Content::PassedOver => {
+                (&mut self.tally.unhandled, Status::Rejected, &*refused)
+            }
+            _ => (&mut self.tally.unreadable, Status::Rejected, &*refused),
+        };
+        *count += 1;
+        self.listener.warn_of(part, &format!("{what}: {}", reason.sentence));
+        if !self.listener.wants_findings() {
+            return Ok(());
         }
-    }
-
-    fn whole(
-        &mut self,
-        described: Described<'_>,
-        status: Status,
-        reason: &StatusReason,
-    ) -> Result<(), Failure> {
+        let described = Described::whole(part);
         let (status, reason, why) = (status.code(), reason.code, reason.sentence.as_str());
         self.listener.finding(&Finding::Imported { described, status, reason, why, entry: None })
     }
@@ -341,21 +313,12 @@ impl<'a> Report<'a> {
     /// Tells of a message that moves no money.
     pub(super) fn skip(&mut self, part: &Part<'_>) {
         self.tally.skipped += 1;
-        self.warn(&format!("{}: a {} is a report, and is not booked", part.file.shown(), part.type_name()));
-    }
-
-    /// So many more bytes of the files are done.
-    pub(super) fn advance(&mut self, bytes: u64) -> Result<(), Failure> {
-        self.listener.advance(bytes)
-    }
-
-    fn warn(&mut self, message: &str) {
-        self.listener.warn(message);
+        self.listener.warn_of(part, &format!("a {} is a report, and is not booked", part.type_name()));
     }
 
     /// Returns the counts. A failure says what was done before it.
-    pub(super) fn end(mut self, journal: &str, ended: Result<(), Failure>) -> Result<Tally, Failure> {
-        let Err(mut failure) = ended.and(self.advance(0)) else { return Ok(self.tally) };
+    pub(super) fn end(self, journal: &str, ended: Result<(), Failure>) -> Result<Tally, Failure> {
+        let Err(mut failure) = ended.and(self.listener.advance(0)) else { return Ok(self.tally) };
         if failure.kind == FailureKind::Refused && self.tally.booked > 0 {
             failure.kind = FailureKind::InPart;
         }
@@ -369,21 +332,36 @@ impl<'a> Report<'a> {
     }
 }
 
-fn advice_on_doubt(it: &Instruction<'_>, cause: Cause) -> String {
+/// What the operator can do about a transaction that is not booked.
+fn advice(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
+    let advice: &str = match outcome.verdict.cause? {
+        Cause::UnknownPayer => &advice_on_unknown(it.part, it.debited_agent),
+        Cause::UnknownPayee => &advice_on_unknown(it.part, it.credited_agent),
+        Cause::Test => "--allow-test books it",
+        Cause::ChangedRow => {
+            "if its customers are the same, --assume-same-customers gives it its first answer"
+        }
+        _ if outcome.is_known => "that was its first answer, and is final: send it under a new MsgId or id",
+        _ => return advice_on_doubt(it, outcome),
+    };
+    Some(advice.to_owned())
+}
+
+fn advice_on_doubt(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
+    let doubt = outcome.verdict.cause?.doubt()?;
     let named = format!("{}#{}@{}", it.part.file.shown(), it.position, it.digest()).replace('\'', r"'\''");
-    let doubt = cause.doubt().unwrap_or_default();
-    format!("; {doubt}. If it is not paid yet, --not-repeated '{named}' books it")
+    Some(format!("{doubt}. If it is not paid yet, --not-repeated '{named}' books it"))
 }
 
 fn advice_on_unknown(part: &Part<'_>, bank: &str) -> String {
     let shown = printable(bank);
     if part.rules.banks.is_house(bank) {
-        format!("; {shown} is the clearing house, and no bank is named behind it")
+        format!("{shown} is the clearing house, and no bank is named behind it")
     } else if is_placeholder(bank) {
-        format!("; {shown} is no bank's name")
+        format!("{shown} is no bank's name")
     } else {
         format!(
-            "; `tercet account` declares {shown} as a bank or an alias, and --init declares a bank that looks like no other"
+            "`tercet account` declares {shown} as a bank or an alias, and --init declares a bank that looks like no other"
         )
     }
 }

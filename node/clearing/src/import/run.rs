@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 
 use tercet_iso20022::message::MessageType;
+use tercet_iso20022::read::Form;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answers::Answers;
@@ -14,7 +15,7 @@ use super::entries::{Draft, PAYLOAD_BYTES, Terms};
 use super::files::InputFile;
 
 use super::causes::Cause;
-use super::input::{Instruction, Part, Reader};
+use super::input::{Content, Instruction, Part, Reader};
 use super::keys::Key;
 use super::report::Report;
 use super::returns::{self, MAX_RETURNS};
@@ -69,31 +70,21 @@ impl Run<'_, '_> {
         // The bytes of the group's files, those of them that count as progress, and its transactions.
         let (mut bytes, mut progress, mut count) = (0, 0, 0);
         for file in files {
-            let parts = match reader.read(file) {
-                Ok(parts) => parts,
-                Err(unreadable) if unreadable.is_held_back => {
-                    self.report.hold_back(file, &unreadable.reason)?;
-                    Vec::new()
-                }
-                Err(unreadable) => {
-                    self.report.refuse(file, None, &unreadable.reason)?;
-                    if let Some(answers) = self.answers.filter(|_| unreadable.is_xml) {
-                        answers.refuse(file, unreadable.reason, &self.books.system)?;
-                    }
-                    Vec::new()
-                }
-            };
+            let parts = reader.read(file);
             let is_return = |part: &Part<'_>| part.kind == MessageType::Pacs004;
             if pass == Pass::Payments && parts.iter().any(is_return) {
                 later.push(file);
             } else {
                 progress += file.bytes;
             }
-            for mut part in parts.into_iter().filter(|part| is_return(part) == (pass == Pass::Returns)) {
-                self.report.warnings(&part);
-                if let Some(reason) = part.unhandled() {
-                    self.report.refuse(file, Some(&part), &reason)?;
-                    if let Some(answers) = self.answers.filter(|_| !file.is_passed_over) {
+            let is_due = |part: &Part<'_>| part.is_unread() || is_return(part) == (pass == Pass::Returns);
+            for mut part in parts.into_iter().filter(is_due) {
+                part.warnings().iter().for_each(|warning| self.report.listener.warn_of(&part, warning));
+                if let Some(reason) = part.refusal() {
+                    self.report.refuse(&part, &reason)?;
+                    let is_xml =
+                        matches!(part.content, Content::Other(_) | Content::Unreadable(_, Some(Form::Xml)));
+                    if let Some(answers) = self.answers.filter(|_| is_xml) {
                         answers.refuse(file, reason, &self.books.system)?;
                     }
                 } else if part.kind.moves_money() {
@@ -126,7 +117,7 @@ impl Run<'_, '_> {
         let booked = self.book(pass, parts, &mut verdicts, bytes).await;
         let answered = parts.iter().zip(&verdicts).try_for_each(|(part, verdicts)| {
             if let Some(fault) = part.fault().filter(|_| part.len() == 0) {
-                self.report.refuse(part.file, Some(part), &fault)?;
+                self.report.refuse(part, &fault)?;
             }
             match self.answers.filter(|_| verdicts.len() == part.len()) {
                 Some(answers) => answers.answer(part, verdicts, &self.books.system),
@@ -146,7 +137,8 @@ impl Run<'_, '_> {
         let mut left = parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let mut orders =
             parts.iter().enumerate().flat_map(|(at, part)| part.transactions().map(move |it| (at, it)));
-        let mut seen = SeenKeys::default();
+        // The keys of each part. A second transaction with equal content would get the first one's receipt, and look booked.
+        let mut seen = vec![HashSet::new(); parts.len()];
         self.sender.guard.history.expect(parts.iter().map(Part::len).sum());
         let changed = match pass {
             Pass::Payments => versions::changed(self.books, &mut self.sender.guard.history, parts).await?,
@@ -175,7 +167,7 @@ impl Run<'_, '_> {
                 let pending = || Some(Key::of_payment(it, it.debited_agent, it.date.filter(|_| keeps_key)?));
                 let key = draft.as_ref().map_or_else(|_| pending(), |draft| Some(draft.key));
                 match draft {
-                    _ if key.is_some_and(|key| !seen.is_new(*at, key)) => {
+                    _ if key.is_some_and(|key| !seen[*at].insert(key)) => {
                         Slot::Decided(Cause::Repeated.into())
                     }
                     Ok(draft) => Slot::Waiting(Box::new(draft)),
@@ -193,9 +185,9 @@ impl Run<'_, '_> {
             let count = if chunk.is_empty() { left } else { (chunk.len() as u64).min(left) };
             let share = bytes.saturating_mul(count) / left;
             (bytes, left) = (bytes - share, left - count);
-            self.report.advance(share)?;
+            self.report.listener.advance(share)?;
         }
-        self.report.advance(bytes)
+        self.report.listener.advance(bytes)
     }
 
     /// The drafts of a chunk, or of as many of its first returns as do not depend on each other.
@@ -237,22 +229,6 @@ fn next_chunk<'a>(orders: &mut impl Iterator<Item = Order<'a>>, most: usize) -> 
         }
     }
     chunk
-}
-
-/// The keys of the present part. A second transaction with equal content would get the first one's receipt, and look booked.
-#[derive(Default)]
-struct SeenKeys {
-    part: usize,
-    keys: HashSet<Key>,
-}
-
-impl SeenKeys {
-    fn is_new(&mut self, part: usize, key: Key) -> bool {
-        if part != self.part {
-            *self = Self { part, keys: HashSet::new() };
-        }
-        self.keys.insert(key)
-    }
 }
 
 #[cfg(test)]

@@ -208,7 +208,7 @@ impl<'h> Sources<'h> {
         if !self.uses_files {
             return Ok(None);
         } else if self.index.is_none() {
-            self.index = Some(self.read(&self.files)?);
+            self.index = Some(self.read()?);
         }
         let (Some(index), [debit, credit]) = (&self.index, &entry.postings[..]) else { return Ok(None) };
         let (labels, account) = if entry.link.is_some() {
@@ -239,18 +239,14 @@ impl<'h> Sources<'h> {
         Ok(found.filter(|_| !is_open))
     }
 
-    fn read(&self, files: &[InputFile]) -> io::Result<Index> {
-        let (mut reader, mut index) =
-            (Reader::new(self.host, self.rules.clone()), Index::new(&self.scratch)?);
-        for file in files {
-            let parts = reader.read(file).unwrap_or_else(|unreadable| {
-                self.host.warn(&format!("{} is passed over: {}", file.shown(), unreadable.reason.sentence));
-                Vec::new()
-            });
-            for part in parts.iter().filter(|part| part.kind.moves_money()) {
-                index
-                    .tables
-                    .extend(part.columns().filter(|columns| !index.tables.contains(columns)).cloned());
+    fn read(&self) -> io::Result<Index> {
+        let mut reader = Reader::new(self.host, self.rules.clone());
+        let mut index = Index::new(&self.scratch)?;
+        for part in self.files.iter().flat_map(|file| reader.read(file)) {
+            if let Some(reason) = part.refusal().filter(|_| part.is_unread()) {
+                self.host.warn(&format!("{} is passed over: {}", part.file.shown(), reason.sentence));
+            } else if part.kind.moves_money() {
+                index.tables.extend(part.columns().filter(|it| !index.tables.contains(it)).cloned());
                 for it in part.transactions().filter(|it| it.fault.is_none()) {
                     let Some((labels, bank)) = labels_of(&it) else { continue };
                     labels.into_iter().try_for_each(|label| index.insert(label, bank, it.xml))?;

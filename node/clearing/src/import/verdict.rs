@@ -57,12 +57,14 @@ impl Verdict {
 
     /// Why `transaction`, whose verdict this is, is not booked.
     pub(super) fn reason(self, transaction: &Transaction<'_>) -> Option<StatusReason> {
-        let (code, sentence) = match &transaction.fault {
-            Some(fault) => (fault.code.code(), fault.sentence.as_str()),
-            None => self.cause.map(Cause::answer).map(|(_, code, sentence)| (code, sentence))?,
-        };
-        Some(StatusReason { code, sentence: sentence.to_owned() })
+        reason(transaction, self.cause).map(|(code, why)| StatusReason { code, sentence: why.to_owned() })
     }
+}
+
+/// The code and the sentence of a transaction's fault, or else of `cause`.
+pub(super) fn reason<'t>(it: &'t Transaction<'_>, cause: Option<Cause>) -> Option<(&'static str, &'t str)> {
+    let fault = it.fault.as_ref().map(|fault| (fault.code.code(), fault.sentence.as_str()));
+    fault.or(cause.map(Cause::answer).map(|(_, code, sentence)| (code, sentence)))
 }
 
 #[cfg(test)]

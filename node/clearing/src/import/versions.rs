@@ -230,7 +230,7 @@ mod tests {
             let saved = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&saved, format!("<FICdtTrf>{header}{first}{second}</FICdtTrf>")).unwrap();
             let file = InputFile { path: saved.path().into(), bytes: 0, is_passed_over: false };
-            let parts = Reader::new(&crate::context::Quiet, Rules::default()).read(&file).unwrap();
+            let parts = Reader::new(&crate::context::Quiet, Rules::default()).read(&file);
             assert_eq!(indexes_by_key(&parts[0]).len(), 2);
             hash(&parts[0])
         };
