@@ -17,7 +17,7 @@
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals`, `held`, `paid` | the payments of a return |
 //! | `twins`, `versions`, `rejections` | what repeats a payment or a message, and what was rejected before |
-//! | `details`, `columns`, `repetitions`, `confirmed` | what only looks like a repetition, and what may be one |
+//! | `details`, `columns`, `repetitions` | what only looks like a repetition, and what may be one |
 //! | `guard`, `history`, `claims`, `summary` | finds those in the journal, also while another import runs |
 //! | `send`, `slots` | books entries in order, and decides about keys that are taken |
 //! | `run` | takes the files through these steps |
@@ -31,7 +31,6 @@ mod check;
 mod claims;
 mod columns;
 mod complete;
-mod confirmed;
 mod details;
 mod entries;
 mod files;
@@ -69,7 +68,6 @@ use tercet_iso20022::table::Options;
 use self::answers::Answers;
 use self::books::Books;
 pub use self::check::{CheckedPart, Refusals};
-use self::confirmed::Confirmed;
 use self::files::InputFile;
 use self::input::{Reader, Rules};
 pub(crate) use self::keys::is_imported;
@@ -112,20 +110,19 @@ pub struct Order {
 pub struct Import<'a> {
     order: &'a Order,
     files: Vec<InputFile>,
-    confirmed: Arc<Confirmed>,
 }
 
 impl<'a> Import<'a> {
     pub fn list(host: &dyn Host, order: &'a Order) -> Result<Self, Failure> {
-        let files = files::list(host, &order.paths, order.answers.as_deref(), order.only_complete)?;
-        Ok(Self { order, confirmed: Arc::new(Confirmed::of(&order.not_repeated, &files)?), files })
+        let mut files = files::list(host, &order.paths, order.answers.as_deref(), order.only_complete)?;
+        order.not_repeated.iter().try_for_each(|name| files::confirm(&mut files, name))?;
+        Ok(Self { order, files })
     }
 
     fn reader<'f>(&self, host: &'f dyn Host, is_check: bool) -> Reader<'f> {
-        let order = self.order;
+        let order = Arc::new(self.order.clone());
         let banks = Arc::new(Banks::new(&[], order.system.as_deref().unwrap_or(DEFAULT_HOUSE)));
-        let (order, confirmed) = (Arc::new(order.clone()), Arc::clone(&self.confirmed));
-        Reader::new(host, Rules { order, confirmed, banks, currencies: Vec::new(), is_check })
+        Reader::new(host, Rules { order, banks, currencies: Vec::new(), is_check })
     }
 
     fn bytes(&self) -> u64 {
@@ -152,12 +149,11 @@ impl<'a> Import<'a> {
         let (order, files, mut reader) = (self.order, &self.files, self.reader(context.host, false));
         let answers = order.answers.clone().map(|folder| Answers::new(context.host, folder, order.envelope));
         let answers = answers.transpose()?;
-        let (journal, system) = (journal.to_owned(), order.system.clone());
-        let mut books = if order.init {
-            init::init(context, journal, (system, order.roll_late), files, &mut reader).await?
-        } else {
-            Books::open(context, journal, system).await?
-        };
+        let mut books = Books::open(context, journal, order).await?;
+        if order.init {
+            init::init(&books, order, files, &mut reader).await?;
+            books = Books::open(context, journal, order).await?;
+        }
         if order.roll_late {
             books.calendar.roll_closed_days()?;
         }

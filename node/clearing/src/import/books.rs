@@ -16,6 +16,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::get_entry_request::By;
 
+use super::Order;
 use super::answers::Answers;
 use super::calendar::{Calendar, date_text};
 use super::keys::{Key, LAST_ATTEMPT};
@@ -36,6 +37,8 @@ pub(super) struct Books<'a> {
     pub(super) client: &'a dyn Journals,
     pub(super) host: &'a dyn Host,
     pub(super) journal: String,
+    /// None: it does not exist.
+    pub(super) found: Option<v1::Journal>,
     pub(super) calendar: Calendar,
     pub(super) head_seq: u64,
     /// Whether the nodes index references, so that a search does not scan its dates.
@@ -51,35 +54,24 @@ pub(super) struct Books<'a> {
 }
 
 impl<'a> Books<'a> {
-    /// Reads a journal that has to exist.
-    pub(super) async fn open(
-        context: Context<'a>,
-        journal: String,
-        system: Option<String>,
-    ) -> Result<Self, Failure> {
-        match context.journals.get_journal(&journal).await {
-            Ok(found) => Self::of(context, journal, Some(&found), system).await,
-            Err(error) if is_refused_as(&error, Reason::JournalNotFound) => {
-                let mut failure = Failure::from(error);
-                failure.message.push_str("; --init creates this journal");
-                Err(failure)
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Reads the accounts of a journal, if it was found.
-    pub(super) async fn of(
-        context: Context<'a>,
-        journal: String,
-        found: Option<&v1::Journal>,
-        system: Option<String>,
-    ) -> Result<Self, Failure> {
+    /// Reads a journal and its accounts. Only with `--init` may it be missing.
+    pub(super) async fn open(context: Context<'a>, journal: &str, order: &Order) -> Result<Self, Failure> {
         let Context { journals: client, host } = context;
-        let accounts = if found.is_some() { client.accounts(&journal).await? } else { Vec::new() };
+        let found = match client.get_journal(journal).await {
+            Err(error) if is_refused_as(&error, Reason::JournalNotFound) && order.init => None,
+            Err(error) if is_refused_as(&error, Reason::JournalNotFound) => {
+                let failure = Failure::from(error);
+                return Err(Failure {
+                    message: failure.message + "; --init creates this journal",
+                    ..failure
+                });
+            }
+            found => Some(found?),
+        };
+        let accounts = if found.is_some() { client.accounts(journal).await? } else { Vec::new() };
         let declared = settlement_participants(&accounts);
-        let system = system_name(system, &declared).map_err(Failure::refused)?;
-        let calendar = match found {
+        let system = system_name(order.system.clone(), &declared).map_err(Failure::refused)?;
+        let calendar = match &found {
             Some(found) => Calendar::read(client, found).await?,
             None => Calendar::default(),
         };
@@ -90,13 +82,14 @@ impl<'a> Books<'a> {
             has_settlement_account: !declared.is_empty(),
             calendar,
             is_indexed: level >= level::CLEARING_RULES.into(),
-            head_seq: found.and_then(|found| found.head.as_ref()).map_or(0, |head| head.seq),
-            currencies: found.map(currencies_of).unwrap_or_default(),
+            head_seq: found.as_ref().and_then(|found| found.head.as_ref()).map_or(0, |head| head.seq),
+            currencies: found.as_ref().map(currencies_of).unwrap_or_default(),
             banks: Arc::new(Banks::new(&accounts, &system)),
             system,
             client,
             host,
-            journal,
+            journal: journal.to_owned(),
+            found,
         })
     }
 

@@ -20,13 +20,15 @@ pub(super) const CSV_ANSWER: &str = ".answer.csv";
 pub(super) const ANSWER_ID_DIGITS: usize = 16;
 
 /// A file to read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct InputFile {
     pub(super) path: PathBuf,
     /// Its size when it was listed.
     pub(super) bytes: u64,
     /// Whether it lies in a folder under a hidden or temporary name.
     pub(super) is_passed_over: bool,
+    /// The transactions that the operator knows to repeat nothing, by position and digest. No position means all, and an empty digest any.
+    pub(super) confirmed: Vec<(Option<usize>, String)>,
 }
 
 impl InputFile {
@@ -80,7 +82,7 @@ pub(super) fn list(
         }
         if metadata.is_file() {
             if !is_marker(&path, metadata.len(), demands_markers) {
-                files.push(InputFile { path, bytes: metadata.len(), is_passed_over: false });
+                files.push(InputFile { path, bytes: metadata.len(), ..InputFile::default() });
             }
             continue;
         }
@@ -98,14 +100,28 @@ pub(super) fn list(
         let (Ok(metadata), Ok(real)) = (fs::metadata(&path), path.canonicalize()) else { continue };
         if Some(&real) != answers.as_ref() && seen.insert(real) && metadata.len() > 0 {
             host.warn(&format!("{} is passed over: its name is hidden or temporary", shown(&path)));
-            files.extend(metadata.is_file().then_some(InputFile {
-                path,
-                bytes: metadata.len(),
-                is_passed_over: true,
-            }));
+            let file = InputFile { path, bytes: metadata.len(), is_passed_over: true, confirmed: Vec::new() };
+            files.extend(metadata.is_file().then_some(file));
         }
     }
     Ok(files)
+}
+
+/// Notes a value of `--not-repeated` with its file: `FILE`, `FILE#POSITION` or `FILE#POSITION@DIGEST`.
+pub(super) fn confirm(files: &mut [InputFile], name: &str) -> Result<(), Failure> {
+    let index_of = |name: &str| {
+        let real = Path::new(name).canonicalize().ok()?;
+        files.iter().position(|file| file.path.canonicalize().is_ok_and(|it| it == real))
+    };
+    let found = index_of(name).map(|at| (at, None, "")).or_else(|| {
+        let (file, rest) = name.rsplit_once('#')?;
+        let (position, digest) = rest.split_once('@').unwrap_or((rest, ""));
+        Some((index_of(file)?, Some(position.parse().ok()?), digest))
+    });
+    let unlisted = format!("--not-repeated {}: that is no file of this import", printable(name));
+    let (at, position, digest) = found.ok_or(Failure::input(unlisted))?;
+    files[at].confirmed.push((position, digest.to_owned()));
+    Ok(())
 }
 
 fn is_passed_over(name: &str) -> bool {

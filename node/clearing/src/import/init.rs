@@ -23,6 +23,7 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, DaysRule};
 
+use super::Order;
 use super::books::Books;
 use super::calendar::outlying;
 use super::files::InputFile;
@@ -30,7 +31,7 @@ use super::input::Reader;
 use super::names::{Doubt, doubts, is_placeholder};
 use super::relays::Relays;
 use super::send::refused_entry;
-use crate::context::{Context, Host, Work};
+use crate::context::{Host, Work};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;
 use crate::once::{append, append_named, is_key_used, is_refused_as};
@@ -120,22 +121,16 @@ impl Survey {
     }
 }
 
-/// Makes or completes the journal, and reads it. If the files have nothing to book, a missing journal stays so.
-pub(super) async fn init<'a, 'f>(
-    context: Context<'a>,
-    name: String,
-    (system, rolls_late): (Option<String>, bool),
+/// Makes or completes the journal. If the files have nothing to book, a missing journal stays so.
+pub(super) async fn init<'f>(
+    books: &Books<'_>,
+    order: &Order,
     files: &'f [InputFile],
     reader: &mut Reader<'f>,
-) -> Result<Books<'a>, Failure> {
-    let found = match context.journals.get_journal(&name).await {
-        Err(error) if is_refused_as(&error, Reason::JournalNotFound) => None,
-        found => Some(found?),
-    };
-    found.iter().try_for_each(ensure_sessions)?;
-    let books = Books::of(context, name, found.as_ref(), system.clone()).await?;
+) -> Result<(), Failure> {
+    books.found.iter().try_for_each(ensure_sessions)?;
     reader.follow(&books.banks, &books.currencies);
-    let survey = Survey::of(context.host, files, reader);
+    let survey = Survey::of(books.host, files, reader);
     let mut banks = survey.new_banks(&books.banks);
     if books.banks.len() + banks.len() >= MAX_PARTICIPANTS || survey.banks.len() > 2 * MAX_PARTICIPANTS {
         let limit = format_count(MAX_PARTICIPANTS as u64);
@@ -148,7 +143,7 @@ pub(super) async fn init<'a, 'f>(
     doubts.extend(
         banks.iter().filter_map(|bank| Some((*bank, Doubt::LooksLike(books.banks.branch_of(bank)?)))),
     );
-    let is_house_unnamed = system.is_none() && books.system == DEFAULT_HOUSE;
+    let is_house_unnamed = order.system.is_none() && books.system == DEFAULT_HOUSE;
     for bank in banks.iter().filter(|bank| is_house_unnamed && survey.relays.looks_like_house(bank)) {
         if !books.has_settlement_account {
             return Err(Failure::input(format!(
@@ -161,7 +156,7 @@ pub(super) async fn init<'a, 'f>(
     }
     banks.retain(|bank| !doubts.contains_key(bank));
     let dates = if survey.payments.is_empty() { &survey.returns } else { &survey.payments };
-    let journal = match (found, dates.keys().next()) {
+    let journal = match (books.found.clone(), dates.keys().next()) {
         (Some(journal), _) => journal,
         (None, Some(first)) => {
             if let Some([early, next]) = outlying(dates) {
@@ -171,17 +166,17 @@ pub(super) async fn init<'a, 'f>(
                      --declared-accounts --business-date`"
                 )));
             }
-            create(&books, &currencies, *first, rolls_late).await?
+            create(books, &currencies, *first, order.roll_late).await?
         }
         (None, None) => {
             books.host.warn(&format!(
                 "--init: the files have nothing to book, so the journal {} is not made",
                 books.journal
             ));
-            return Ok(books);
+            return Ok(());
         }
     };
-    amend(&books, &journal, &currencies).await?;
+    amend(books, &journal, &currencies).await?;
     if !others.is_empty() {
         books.host.warn(&format!(
             "--init: a journal has {MAX_CURRENCIES} currencies at most, and none is left for {}",
@@ -192,17 +187,17 @@ pub(super) async fn init<'a, 'f>(
     let accounts: Vec<_> =
         settlement.into_iter().chain(banks.iter().map(|bank| (*bank, Role::Position))).collect();
     for accounts in accounts.chunks(DECLARATIONS) {
-        declare(&books, &journal, accounts.to_vec()).await?;
+        declare(books, &journal, accounts.to_vec()).await?;
     }
-    tell_what_is_new(&books, &journal, &currencies, &banks);
-    tell_doubts(&books, &doubts);
+    tell_what_is_new(books, &journal, &currencies, &banks);
+    tell_doubts(books, &doubts);
     for bank in banks.iter().filter(|bank| is_house_unnamed && survey.relays.relays(bank)) {
         books.host.warn(&format!(
             "--init: {} is credited with payments for another bank. If it is the clearing house, the journal needed --system",
             quote(bank)
         ));
     }
-    Books::open(context, books.journal, system).await
+    Ok(())
 }
 
 /// None of it can be undone, and a mistyped name or date shows nowhere else.

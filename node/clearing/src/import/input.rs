@@ -19,7 +19,6 @@ use std::collections::HashSet;
 use super::causes::Cause;
 use super::columns::Columns;
 use super::complete;
-use super::confirmed::Confirmed;
 use super::files::InputFile;
 use super::paid::Division;
 use super::{Order, route};
@@ -70,7 +69,6 @@ pub(super) enum Content {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rules {
     pub(super) order: Arc<Order>,
-    pub(super) confirmed: Arc<Confirmed>,
     pub(super) banks: Arc<Banks>,
     pub(super) currencies: Vec<CurrencySpec>,
     /// Whether there is no journal, so that aliases and delegates are unknown.
@@ -114,7 +112,9 @@ impl<'a> Instruction<'a> {
 
     /// Whether the operator has said that it repeats nothing.
     pub(super) fn is_confirmed(&self) -> bool {
-        self.part.rules.confirmed.has(&self.part.file.path, self.position, || self.digest())
+        self.part.file.confirmed.iter().any(|(position, digest)| {
+            position.is_none_or(|at| at == self.position) && (digest.is_empty() || *digest == self.digest())
+        })
     }
 
     /// Tells a transaction from one that comes later under the same file name.
@@ -412,7 +412,7 @@ pub(super) fn example_instruction<'a>(
     example_under(Rules::default(), kind, id, transaction)
 }
 
-/// The same under other rules.
+/// The same under other rules. Any value of `--not-repeated` confirms it.
 #[cfg(test)]
 pub(super) fn example_under<'a>(
     rules: Rules,
@@ -420,7 +420,8 @@ pub(super) fn example_under<'a>(
     id: &str,
     transaction: Transaction<'a>,
 ) -> Instruction<'a> {
-    let file = Box::leak(Box::new(InputFile { path: "f".into(), bytes: 0, is_passed_over: false }));
+    let confirmed = rules.order.not_repeated.iter().map(|_| (None, String::new())).collect();
+    let file = Box::leak(Box::new(InputFile { path: "f".into(), confirmed, ..InputFile::default() }));
     let (banks, currencies) =
         (crate::participants::example_banks().into(), Vec::from_iter(CurrencySpec::of_iso("CNY")));
     let part = Part::new(file, Rules { banks, currencies, ..rules }, Content::PassedOver);

@@ -229,7 +229,7 @@ mod tests {
             let header = "<GrpHdr><MsgId>M</MsgId><IntrBkSttlmDt>2026-01-05</IntrBkSttlmDt></GrpHdr>";
             let saved = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&saved, format!("<FICdtTrf>{header}{first}{second}</FICdtTrf>")).unwrap();
-            let file = InputFile { path: saved.path().into(), bytes: 0, is_passed_over: false };
+            let file = InputFile { path: saved.path().into(), ..InputFile::default() };
             let parts = Reader::new(&crate::context::Quiet, Rules::default()).read(&file);
             assert_eq!(indexes_by_key(&parts[0]).len(), 2);
             hash(&parts[0])

@@ -4,8 +4,8 @@ use tercet_iso20022::message::MessageType::{Pacs004, Pacs008, Pacs009};
 use tercet_iso20022::message::{Amount, Transaction};
 use tercet_proto::canonical::BusinessDate;
 
+use super::super::Order;
 use super::super::claims::void;
-use super::super::confirmed::Confirmed;
 use super::super::entries::{example_draft as draft, example_return, example_terms, marks_of_program};
 use super::super::input::{Rules, example, example_instruction, example_under};
 use super::*;
@@ -112,8 +112,9 @@ fn another_uetr_or_branch_may_use_a_tx_id_for_another_payment() {
         ("AAAACNBJ", "", "CCCCCNGZ", [Finding::Duplicate(Cause::Twin), Finding::Duplicate(Cause::Twin)]),
     ] {
         let ours = Transaction { debited_agent, uetr, credited_agent, ..example() };
-        let found = [Confirmed::default(), Confirmed::whole_file("f")].map(|confirmed| {
-            let rules = Rules { confirmed: confirmed.into(), ..Rules::default() };
+        let found = [Vec::new(), vec!["f".to_owned()]].map(|not_repeated| {
+            let rules =
+                Rules { order: Order { not_repeated, ..Order::default() }.into(), ..Rules::default() };
             let it = example_under(rules, Pacs008, "N", ours.clone());
             judge(&Draft::of_payment(&it, example_terms(&it)).unwrap(), &[&booked])
         });
