@@ -152,13 +152,12 @@ impl<'b> History<'b> {
         let (mut marks, mut with_previous) = (HashSet::new(), false);
         for draft in drafts.iter().filter(|draft| draft.marks().next().is_some()) {
             let is_closed = calendar.is_closed(draft.date);
-            let Some(ids) = draft.entry.references.as_ref().filter(|_| is_cheap || is_refused || !is_closed)
-            else {
+            if is_closed && !is_cheap && !is_refused {
                 continue;
-            };
+            }
             let (of_date, of_all_dates) = match &draft.entry.link {
                 Some(link) => ("", link.key.as_str()),
-                None => (ids.transaction_id.as_str(), ids.uetr.as_str()),
+                None => (draft.it.tx_id, draft.it.uetr),
             };
             // A program may have booked the UETR under any key. Without an index, a large import reads the previous date for that.
             let looks_back = is_given(of_all_dates)
@@ -175,24 +174,17 @@ impl<'b> History<'b> {
             }
         }
         // What only makes a payment look repeated is searched for where that is cheap, and else found in what it reads anyway.
-        for draft in drafts.iter().filter(|draft| draft.entry.link.is_none()) {
-            let Some(ids) =
-                draft.entry.references.as_ref().filter(|ids| !is_refused && !ids.message_id.is_empty())
-            else {
-                continue;
-            };
-            let in_message = repetitions::reference_in_message(&ids.transaction_id, &ids.end_to_end_id);
+        let payments = drafts.iter().filter(|draft| draft.entry.link.is_none()).map(|draft| draft.it);
+        for it in payments.filter(|it| !is_refused && !it.part.id.is_empty()) {
             let references = [
-                (is_given(&ids.instruction_id), ids.end_to_end_id.as_str()),
-                (draft.it.is_date_of_creation, in_message),
+                is_given(it.instruction_id).then_some(it.end_to_end_id),
+                it.is_date_of_creation.then(|| repetitions::reference_in_message(it.tx_id, it.end_to_end_id)),
             ];
-            for (_, reference) in
-                references.into_iter().filter(|(applies, reference)| *applies && is_given(reference))
-            {
+            for reference in references.into_iter().flatten().filter(|reference| is_given(reference)) {
                 recent.push(reference);
                 older.extend(is_cheap.then_some(reference));
             }
-            with_previous |= draft.it.is_date_of_creation && !is_cheap;
+            with_previous |= it.is_date_of_creation && !is_cheap;
         }
         if marks.is_empty() && recent.is_empty() {
             return Ok(());
@@ -426,14 +418,10 @@ impl<'b> History<'b> {
     fn insert(&mut self, seq: u64, entry: &v1::Entry, marks: [Option<Mark>; 2]) {
         Key::parse(&entry.key).into_iter().for_each(|claimed| self.claims.close(claimed));
         let message = mark_by_message(entry, &self.books.banks, &mut self.last_message);
-        let prints = repetitions::of_entry(entry, &self.books.banks)
-            .map(|print| print.map(repetitions::Fingerprint::mark));
-        marks
-            .into_iter()
-            .chain([message])
-            .chain(prints)
-            .flatten()
-            .for_each(|mark| self.index.insert(mark, seq));
+        let prints = repetitions::of_entry(entry, &self.books.banks).map(|print| Some(print?.mark()));
+        for mark in marks.into_iter().chain([message]).chain(prints).flatten() {
+            self.index.insert(mark, seq);
+        }
     }
 }
 

@@ -110,6 +110,11 @@ impl<'a> Instruction<'a> {
         }
     }
 
+    /// Whether an account belongs to its receiving bank, or to the bank that it is addressed to.
+    pub(super) fn pays_to(&self, account: &str) -> bool {
+        [self.credited_agent, self.addressed[1]].iter().any(|bank| self.part.rules.banks.owns(bank, account))
+    }
+
     /// Whether the operator has said that it repeats nothing.
     pub(super) fn is_confirmed(&self) -> bool {
         self.part.file.confirmed.iter().any(|(position, digest)| {

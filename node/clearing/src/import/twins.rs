@@ -33,10 +33,7 @@ pub(super) fn by_holder(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Option<O
     let has_same_postings = match (&ours.postings[..], &theirs.postings[..]) {
         ([_, ours], [_, theirs]) => {
             (ours.side, ours.amount, &ours.currency) == (theirs.side, theirs.amount, &theirs.currency)
-                && (ours.account == theirs.account
-                    || [draft.it.credited_agent, draft.it.addressed[1]]
-                        .iter()
-                        .any(|bank| banks.owns(bank, &theirs.account)))
+                && (ours.account == theirs.account || draft.it.pays_to(&theirs.account))
         }
         _ => false,
     };
@@ -105,32 +102,27 @@ pub(super) fn id_of_return<'e>(entry: &'e v1::Entry, paid: &Paid) -> Option<&'e 
 
 /// A HOLD has to come with its fate.
 pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Kinship {
-    let (Some(theirs), None, Some(ids)) = (&stored.entry, &stored.refused, &draft.entry.references) else {
-        return Kinship::None;
-    };
+    let (Some(theirs), None) = (&stored.entry, &stored.refused) else { return Kinship::None };
     if draft.entry.link.is_none() && is_imported(theirs) {
-        return of_imported(draft, ids, stored).unwrap_or(Kinship::None);
+        return of_imported(draft, stored).unwrap_or(Kinship::None);
     }
     let [own, other] = [&draft.entry, theirs].map(|entry| draft.it.part.rules.banks.parties(entry));
     if let Some(link) = draft.entry.link.as_ref().filter(|_| own.has_payer_of(&other)) {
         let is_of_payment =
             theirs.link.iter().any(|it| it.key == link.key && it.relation() == Relation::Returns);
         let their_id = draft.division.shares.first().and_then(|(paid, _)| id_of_return(theirs, paid));
-        let found = of_returns(&ids.instruction_id, their_id, own.pays_like(&other), is_imported(theirs));
+        let found = of_returns(draft.it.return_id, their_id, own.pays_like(&other), is_imported(theirs));
         return if is_of_payment { found } else { Kinship::None };
     }
     let is_payment =
         matches!(theirs.kind(), Kind::Payment | Kind::Hold | Kind::Post) && own.has_payer_of(&other);
     let Some(their_ids) = theirs.references.as_ref().filter(|_| is_payment) else { return Kinship::None };
-    let has_tx_id = shares_tx_id(draft, ids, theirs);
-    let found = match agrees(&ids.uetr, &their_ids.uetr) {
+    let has_tx_id = shares_tx_id(draft, theirs);
+    let is_transfer = draft.it.part.kind == MessageType::Pacs009;
+    let found = match agrees(draft.it.uetr, &their_ids.uetr) {
         // A cover may go to another bank than its payment. If it goes to the same one, the program's entry may be this very cover.
-        Some(true) if draft.it.part.kind == MessageType::Pacs009 && !own.has_payee_of(&other) => {
-            Kinship::Similar
-        }
-        Some(true) if draft.it.part.kind == MessageType::Pacs009 && is_cover(draft.it.xml) => {
-            Kinship::Doubtful
-        }
+        Some(true) if is_transfer && !own.has_payee_of(&other) => Kinship::Similar,
+        Some(true) if is_transfer && is_cover(draft.it.xml) => Kinship::Doubtful,
         Some(true) => Kinship::Twin,
         None if has_tx_id && own.pays_like(&other) => Kinship::Twin,
         _ if has_tx_id => Kinship::Similar,
@@ -146,19 +138,19 @@ pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Kinship {
     }
 }
 
-fn shares_tx_id(draft: &Draft<'_>, ids: &v1::References, theirs: &v1::Entry) -> bool {
-    theirs.references.iter().any(|it| agrees(&ids.transaction_id, &it.transaction_id) == Some(true))
+fn shares_tx_id(draft: &Draft<'_>, theirs: &v1::Entry) -> bool {
+    theirs.references.iter().any(|it| agrees(draft.it.tx_id, &it.transaction_id) == Some(true))
         && asked_date(theirs) == Some(draft.date)
 }
 
 /// The kinship of a payment with an imported entry, whose key and payload tell more than a program's.
-fn of_imported(draft: &Draft<'_>, ids: &v1::References, stored: &v1::StoredEntry) -> Option<Kinship> {
+fn of_imported(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Option<Kinship> {
     let (ours, theirs, banks) = (&draft.entry, stored.entry.as_ref()?, &draft.it.part.rules.banks);
     let their_ids = theirs.references.as_ref()?;
-    let (uetr, has_tx_id) = (agrees(&ids.uetr, &their_ids.uetr), shares_tx_id(draft, ids, theirs));
+    let (uetr, has_tx_id) = (agrees(draft.it.uetr, &their_ids.uetr), shares_tx_id(draft, theirs));
     // A bank may give a repetition a new UETR, but it passes the customer's own reference on unchanged.
     let has_own_ids =
-        uetr == Some(false) && agrees(&ids.end_to_end_id, &their_ids.end_to_end_id) == Some(false);
+        uetr == Some(false) && agrees(draft.it.end_to_end_id, &their_ids.end_to_end_id) == Some(false);
     // A file may give one TxId to all its payments, so this case is decided without reading the entry any further.
     let amount = |entry: &v1::Entry| entry.postings.first().map(|it| (it.amount, it.currency.clone()));
     if uetr == Some(false)
@@ -175,12 +167,11 @@ fn of_imported(draft: &Draft<'_>, ids: &v1::References, stored: &v1::StoredEntry
     if keyed.is_none() && banks.participant(draft.it.debited_agent) != banks.owner(&paid.debited) {
         return None;
     }
-    let has_payee =
-        [draft.it.credited_agent, draft.it.addressed[1]].iter().any(|bank| banks.owns(bank, &paid.credited));
+    let has_payee = draft.it.pays_to(&paid.credited);
+    let is_transfer = draft.it.part.kind == MessageType::Pacs009;
     if keyed.or_else(|| paid.message_type(banks)).is_some_and(|kind| kind != draft.it.part.kind) {
-        let is_ours = draft.it.part.kind == MessageType::Pacs009;
         return (uetr == Some(true)).then(|| {
-            match if is_ours { Kept::Element(draft.it.xml) } else { Kept::of_entry(theirs) } {
+            match if is_transfer { Kept::Element(draft.it.xml) } else { Kept::of_entry(theirs) } {
                 _ if !has_payee || Mutant::TransferTakenForCover.is_planted() => Kinship::Cover,
                 Kept::Element(transfer) if is_cover(transfer) => Kinship::Cover,
                 Kept::Element(_) => Kinship::Twin,
@@ -189,10 +180,8 @@ fn of_imported(draft: &Draft<'_>, ids: &v1::References, stored: &v1::StoredEntry
         });
     }
     // The parties of a pacs.009 are banks, which have several names.
-    let may_have_customers = || {
-        draft.it.part.kind == MessageType::Pacs009
-            || matches!(draft.details(theirs), Details::Same | Details::Unknown)
-    };
+    let may_have_customers =
+        || is_transfer || matches!(draft.details(theirs), Details::Same | Details::Unknown);
     Some(match uetr {
         Some(true) => Kinship::Twin,
         None if keyed.is_some() => Kinship::Twin,
@@ -235,11 +224,8 @@ pub(super) fn judge_refusal(draft: &Draft<'_>, first: &v1::StoredEntry) -> Optio
         }
         None => true,
     };
-    rejection(
-        draft,
-        first,
-        if may_repeat && !draft.repeats.contains(&first.seq) { kinship } else { Kinship::Twin },
-    )
+    let is_excused = may_repeat && !draft.repeats.contains(&first.seq);
+    rejection(draft, first, if is_excused { kinship } else { Kinship::Twin })
 }
 
 /// What some entries mean for a draft.
