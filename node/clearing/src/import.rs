@@ -114,7 +114,7 @@ pub struct Import<'a> {
 
 impl<'a> Import<'a> {
     pub fn list(host: &dyn Host, order: &'a Order) -> Result<Self, Failure> {
-        let mut files = files::list(host, &order.paths, order.answers.as_deref(), order.only_complete)?;
+        let mut files = files::list(host, order)?;
         order.not_repeated.iter().try_for_each(|name| files::confirm(&mut files, name))?;
         Ok(Self { order, files })
     }

@@ -51,6 +51,10 @@ macro_rules! causes {
                 }
             }
 
+            pub(super) fn finality(self) -> Finality {
+                self.answer().0
+            }
+
             /// Why it may be a true payment all the same, which the operator can confirm.
             pub(super) const fn doubt(self) -> Option<&'static str> {
                 match self {
@@ -131,10 +135,4 @@ fn of_refusal(reason: Reason) -> (Finality, &'static str, &'static str) {
         _ => ("NARR", reason.describe()),
     };
     (Finality::Lasting, code, sentence)
-}
-
-impl Cause {
-    pub(super) fn finality(self) -> Finality {
-        self.answer().0
-    }
 }

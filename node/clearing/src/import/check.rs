@@ -55,10 +55,8 @@ struct Check<'a> {
     listener: &'a mut dyn Listener,
     parts: Vec<CheckedPart>,
     refused: Refusals,
-    /// By what later payments may share with it: the first payment's fingerprint, the index of its file, and its line.
-    seen: HashMap<u64, (Fingerprint, usize, u32)>,
-    /// The files that were read, the present one last.
-    names: Vec<String>,
+    /// By what later payments may share with it: the first payment's fingerprint, its file, and its line.
+    seen: HashMap<u64, (Fingerprint, &'a InputFile, u32)>,
 }
 
 pub(super) fn check<'f>(
@@ -66,18 +64,17 @@ pub(super) fn check<'f>(
     reader: &mut Reader<'f>,
     listener: &mut dyn Listener,
 ) -> Result<(Vec<CheckedPart>, Refusals), Failure> {
-    let (parts, refused, seen, names) = Default::default();
-    let mut check = Check { listener, parts, refused, seen, names };
+    let (parts, refused, seen) = Default::default();
+    let mut check = Check { listener, parts, refused, seen };
     for file in files {
-        check.names.push(file.shown());
         reader.read(file).iter().try_for_each(|part| check.part(part))?;
         check.listener.advance(file.bytes)?;
     }
     Ok((check.parts, check.refused))
 }
 
-impl Check<'_> {
-    fn part(&mut self, part: &Part<'_>) -> Result<(), Failure> {
+impl<'a> Check<'a> {
+    fn part(&mut self, part: &Part<'a>) -> Result<(), Failure> {
         part.warnings().iter().for_each(|warning| self.listener.warn_of(part, warning));
         if let Some(reason) = part.refusal().or(part.fault().filter(|_| part.len() == 0)) {
             self.refused.files += 1;
@@ -102,7 +99,7 @@ impl Check<'_> {
             } else if let Some(amount) = it.amount {
                 *sums.entry(amount.currency).or_default() += i128::from(amount.minor_units);
             }
-            let repeated = if refusal.is_empty() { self.repeated(&it) } else { None };
+            let repeated = if refusal.is_empty() { self.repeated(part.file, &it) } else { None };
             repeated.iter().for_each(|warning| self.listener.warn_at(&it, warning));
             if self.listener.wants_findings() {
                 let mut described = Described::of(&it);
@@ -126,18 +123,16 @@ impl Check<'_> {
     }
 
     /// The warning that a payment looks like an earlier one of these files.
-    fn repeated(&mut self, it: &Instruction<'_>) -> Option<String> {
+    fn repeated(&mut self, file: &'a InputFile, it: &Instruction<'_>) -> Option<String> {
         if !matches!(it.part.kind, MessageType::Pacs008 | MessageType::Pacs009) {
             return None;
         }
         let mut warning = None;
         for print in repetitions::of_payment(it).into_iter().flatten() {
-            let (first, file, line) =
-                *self.seen.entry(print.same).or_insert((print, self.names.len() - 1, it.line));
-            if print.repeats(first) {
-                warning.get_or_insert_with(|| {
-                    format!("it may repeat {}:{line}, which has {}", self.names[file], print.shared.words())
-                });
+            let (first, file, line) = *self.seen.entry(print.same).or_insert((print, file, it.line));
+            if print.repeats(first) && warning.is_none() {
+                let shared = print.shared.words();
+                warning = Some(format!("it may repeat {}:{line}, which has {shared}", file.shown()));
             }
         }
         warning

@@ -17,7 +17,7 @@ use super::details::{self, Details};
 
 use super::input::{Instruction, Part};
 use super::keys::{Key, Mark, is_given};
-use super::paid::{Division, Paid, Unnamed};
+use super::paid::{Division, Paid};
 use super::payload::{self, Kept, asked_date};
 use tercet_iso20022::message::MessageType;
 
@@ -228,14 +228,15 @@ impl<'a> Draft<'a> {
             Kept::Withheld { .. } => 1,
             _ => MAX_SHARES_DELIVERED_SINGLY,
         };
-        let bars = [
-            (paid.is_payer_unknown, Cause::PayerUnknown),
-            (division.shares.len() > most, Cause::NotDivisible),
-        ];
-        let bar = back.objection.or(paid.disagreement(back)).or(bars.iter().find(|it| it.0).map(|it| it.1));
+        let bar = back.objection.or(paid.disagreement(back));
+        let bar = bar.or(paid.is_payer_unknown.then_some(Cause::PayerUnknown));
+        let bar = bar.or((division.shares.len() > most).then_some(Cause::NotDivisible));
         let draft =
             Self::new(back, terms.date, division.key.unwrap_or(Key::of_return(&paid.key, back)), first);
-        let marks = [draft.marks[0], division.unnamed.as_ref().map(Unnamed::mark)];
+        // All returns without RtrId of one held payment and amount claim this mark.
+        let amount = terms.amount.minor_units.to_string();
+        let unnamed = |first: &Paid| Mark::of(&[&["unnamed return", &amount], &first.whole()[..]].concat());
+        let marks = [draft.marks[0], division.unnamed.as_ref().map(unnamed)];
         Ok(Self { bar, marks, further: shares.collect(), similar: division.similar, division, ..draft })
     }
 

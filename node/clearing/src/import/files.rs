@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::Order;
 use super::complete::is_marker;
 use crate::context::Host;
 use crate::failure::Failure;
@@ -47,20 +48,15 @@ fn shown(path: &Path) -> String {
     printable(&path.to_string_lossy())
 }
 
-/// The files that `paths` name or hold, without markers and those in the folder `answers`.
+/// The files that an order's paths name or hold, without markers and those in its folder of answers.
 ///
 /// # Errors
 /// A path does not exist, or a folder cannot be listed.
-pub(super) fn list(
-    host: &dyn Host,
-    paths: &[PathBuf],
-    answers: Option<&Path>,
-    demands_markers: bool,
-) -> Result<Vec<InputFile>, Failure> {
-    let answers = answers.and_then(|folder| folder.canonicalize().ok());
+pub(super) fn list(host: &dyn Host, order: &Order) -> Result<Vec<InputFile>, Failure> {
+    let answers = order.answers.as_ref().and_then(|folder| folder.canonicalize().ok());
     let (mut files, mut seen, mut passed_over) = (Vec::new(), HashSet::new(), Vec::new());
     // With whether the command line names it.
-    let mut waiting: Vec<(PathBuf, bool)> = paths.iter().rev().map(|path| (path.clone(), true)).collect();
+    let mut waiting = Vec::from_iter(order.paths.iter().rev().map(|path| (path.clone(), true)));
     while let Some((path, is_named)) = waiting.pop() {
         let fail = |error: std::io::Error| Failure::input(format!("{}: {error}", shown(&path)));
         let metadata = match fs::metadata(&path) {
@@ -81,7 +77,7 @@ pub(super) fn list(
             continue;
         }
         if metadata.is_file() {
-            if !is_marker(&path, metadata.len(), demands_markers) {
+            if !is_marker(&path, metadata.len(), order.only_complete) {
                 files.push(InputFile { path, bytes: metadata.len(), ..InputFile::default() });
             }
             continue;
@@ -170,15 +166,16 @@ mod tests {
             fs::write(at(name), "").unwrap();
         }
         std::os::unix::fs::symlink(at("in"), at("in/loop")).unwrap();
-        let listed = list(
-            &crate::context::Quiet,
-            &[at("in/c"), at("in"), at("in/.hidden")],
-            Some(&at("in/out")),
-            false,
-        )
-        .unwrap();
+        let order = Order {
+            paths: vec![at("in/c"), at("in"), at("in/.hidden")],
+            answers: Some(at("in/out")),
+            ..Order::default()
+        };
+        let listed = list(&crate::context::Quiet, &order).unwrap();
         let paths: Vec<PathBuf> = listed.into_iter().map(|file| file.path).collect();
         assert_eq!(paths, ["in/c", "in/a", "in/b/1", "in/.hidden"].map(at));
-        assert!(list(&crate::context::Quiet, &[at("missing")], None, false).is_err());
+        assert!(
+            list(&crate::context::Quiet, &Order { paths: vec![at("missing")], ..Order::default() }).is_err()
+        );
     }
 }

@@ -66,33 +66,29 @@ pub(super) async fn find(
     if payments.windows(2).any(|pair| pair[0].seq == pair[1].seq) {
         return Ok(Err(Cause::SeveralPayments));
     }
+    let mut by_payment = BTreeMap::<_, Vec<Paid>>::new();
+    for paid in payments {
+        by_payment.entry(paid.whole().map(str::to_owned)).or_default().push(paid);
+    }
     let mut wholes = BTreeMap::new();
-    for (whole, parts) in by_payment(payments, |paid| paid) {
+    for (whole, parts) in by_payment {
         let mut payment = Payment::read(books, parts).await?;
         payment.drop_posts_after(back);
         wholes.insert(whole, payment);
     }
     let parts = wholes.values().flat_map(|payment| payment.parts.clone()).collect();
     Ok(of_one_message(parts, group, &books.currencies).and_then(|parts| {
-        let divided = by_payment(parts, |(paid, _)| paid).into_iter().map(|(whole, parts)| {
+        let mut payments = Vec::from_iter(parts.chunk_by(|(one, _), (next, _)| one.is_part_of_same(next)));
+        payments.sort_by_key(|parts| parts[0].0.seq);
+        let divided = payments.into_iter().map(|parts| {
             let named = Vec::from_iter(parts.iter().map(|(paid, _)| paid));
             let sum = named.iter().try_fold(0_i64, |sum, paid| sum.checked_add(paid.minor_units));
             let minor_units = sum.ok_or(Cause::NotDivisible)?;
-            Ok((wholes[&whole].divide(back, minor_units, &named), Amount { minor_units, ..parts[0].1 }))
+            let payment = &wholes[&named[0].whole().map(str::to_owned)];
+            Ok((payment.divide(back, minor_units, &named), Amount { minor_units, ..parts[0].1 }))
         });
         divided.collect()
     }))
-}
-
-/// Collects the parts of each payment, in the order of the payments' first entries.
-fn by_payment<T>(parts: Vec<T>, paid: fn(&T) -> &Paid) -> Vec<([String; 5], Vec<T>)> {
-    let mut payments = BTreeMap::<_, Vec<T>>::new();
-    for part in parts {
-        payments.entry(paid(&part).whole().map(str::to_owned)).or_default().push(part);
-    }
-    let mut payments = Vec::from_iter(payments);
-    payments.sort_by_key(|(_, parts)| paid(&parts[0]).seq);
-    payments
 }
 
 /// Banks use MsgIds again on other days, and those of each other. `OrgnlCreDtTm` tells days apart, and the count and sums must fit.

@@ -22,13 +22,12 @@ use super::entries::{Draft, mark_of_return};
 use super::history::History;
 use super::input::Instruction;
 use super::keys::Key;
-use super::paid::Unnamed;
 
 use super::causes::{Cause, Finality};
 use super::repetitions::{self, Fingerprints, Shared};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot, drafts};
 use super::twins::{Finding, Kinship, by_holder, judge};
-use super::{claims, rejections, versions};
+use super::{claims, held, rejections, versions};
 use crate::failure::Failure;
 use crate::holds::{booked_as, fate_of};
 use crate::once::{append, append_named, is_refused_as};
@@ -305,13 +304,13 @@ impl<'b> Guard<'b> {
 
     /// Decides the returns that another import has booked meanwhile on other POSTs. The history has only the marks of their shares.
     async fn compare_unnamed_returns(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
-        let returns = Vec::from_iter(drafts(slots).filter_map(|draft| draft.division.unnamed.as_ref()));
-        let mut payments = Unnamed::payments(self.books, &returns).await?.into_iter();
-        for draft in slots.iter_mut().filter_map(Slot::draft_mut) {
-            let Some(unnamed) = &draft.division.unnamed else { continue };
-            let Some(payment) = payments.next() else { break };
+        let first_posts = Vec::from_iter(drafts(slots).filter_map(|draft| draft.division.unnamed.as_ref()));
+        let payments = held::reread(self.books, &first_posts).await?;
+        let unnamed = slots.iter_mut().filter_map(Slot::draft_mut).filter(|it| it.division.unnamed.is_some());
+        for (draft, payment) in unnamed.zip(payments) {
+            let amount = draft.it.amount.map_or(0, |amount| amount.minor_units);
             payment.taken_keys().for_each(|claimed| self.history.claims.close(claimed));
-            if !draft.it.is_confirmed() && payment.has_other_return(draft.key, draft.date, unnamed.amount) {
+            if !draft.it.is_confirmed() && payment.has_other_return(draft.key, draft.date, amount) {
                 draft.bar = Some(Cause::ReturnedAlike);
             }
         }
@@ -386,8 +385,8 @@ impl<'b> Guard<'b> {
             let seqs: Vec<u64> = prints.iter().flatten().flat_map(|print| earlier(print.mark())).collect();
             suspects.extend((!seqs.is_empty()).then_some((remark, prints, seqs)));
         }
-        let (wanted, mut booked) =
-            (suspects.iter().flat_map(|(.., seqs)| seqs.iter().copied()).collect(), HashMap::new());
+        let wanted = suspects.iter().flat_map(|(.., seqs)| seqs.iter().copied()).collect();
+        let mut booked = HashMap::new();
         let take = |stored: v1::StoredEntry| {
             let entry = stored.entry.as_ref().filter(|_| stored.refused.is_none());
             booked.extend(entry.map(|entry| (stored.seq, repetitions::of_entry(entry, &self.books.banks))));

@@ -17,28 +17,20 @@ use super::books::{Books, concurrently};
 use super::calendar::date_text;
 use super::causes::Cause;
 use super::input::Instruction;
-use super::keys::{Key, Mark, is_given};
-use super::paid::{Division, Held, Paid, Shares, Unnamed};
+use super::keys::{Key, is_given};
+use super::paid::{Division, Held, Paid, Shares};
 use super::payload::asked_date;
 use super::twins::{Kinship, id_of_return, of_returns};
 use crate::holds::{booked_as, fill, linked_key, linking_to};
 
-impl Unnamed {
-    /// The mark that all such returns of this payment and amount claim.
-    pub(super) fn mark(&self) -> Mark {
-        Mark::of(&[&["unnamed return", &self.amount.to_string()], &self.first_post.whole()[..]].concat())
-    }
-
-    /// The payment of each return as it is now, including POSTs that were booked meanwhile.
-    pub(super) async fn payments(books: &Books<'_>, returns: &[&Self]) -> Result<Vec<Payment>, ClientError> {
-        let first_posts = || returns.iter().map(|it| &it.first_post);
-        let holds = first_posts().filter_map(|post| Some(post.held.as_ref()?.key.clone())).collect();
-        let since = date_text(first_posts().filter_map(|post| post.dates[1]).min());
-        let linking = linking_to(books.client, &books.journal, &holds, (&since, "")).await?;
-        let posts = Vec::from_iter(payments(books, linking).await?.into_iter().flat_map(|(_, legs)| legs));
-        let parts_of = |first| posts.iter().filter(|post| post.is_part_of_same(first)).cloned().collect();
-        concurrently(first_posts().map(|first| Payment::read(books, parts_of(first))).collect()).await
-    }
+/// The payments with these first POSTs as they are now, including POSTs that were booked meanwhile.
+pub(super) async fn reread(books: &Books<'_>, first_posts: &[&Paid]) -> Result<Vec<Payment>, ClientError> {
+    let holds = first_posts.iter().filter_map(|post| Some(post.held.as_ref()?.key.clone())).collect();
+    let since = date_text(first_posts.iter().filter_map(|post| post.dates[1]).min());
+    let linking = linking_to(books.client, &books.journal, &holds, (&since, "")).await?;
+    let posts = Vec::from_iter(payments(books, linking).await?.into_iter().flat_map(|(_, legs)| legs));
+    let parts_of = |first: &Paid| posts.iter().filter(|post| post.is_part_of_same(first)).cloned().collect();
+    concurrently(first_posts.iter().map(|first| Payment::read(books, parts_of(first))).collect()).await
 }
 
 fn total(entry: &v1::Entry, side: Side, paid: &Paid) -> i128 {
@@ -180,8 +172,7 @@ impl Payment {
     /// Divides a return of `amount`. `named` are the entries that it may mean, by seq; there is at least one.
     pub(super) fn divide(&self, back: &Instruction<'_>, amount: i64, named: &[&Paid]) -> Division {
         let (shares, has_room) = self.oldest_first(amount, named);
-        let unnamed = self.parts.first().filter(|first| first.held.is_some() && !is_given(back.return_id));
-        let unnamed = unnamed.map(|first| Unnamed { first_post: first.clone(), amount });
+        let unnamed = self.parts.first().filter(|it| it.held.is_some() && !is_given(back.return_id)).cloned();
         let [first_post, _, ..] = &self.parts[..] else {
             return Division { shares, unnamed, ..Division::default() };
         };

@@ -25,7 +25,7 @@ use super::keys::{Key, Mark, has_only_position, is_given};
 use super::payload::asked_date;
 use super::rejections::{self, Rejections};
 use super::repetitions;
-use super::summary::{EarlierClaims, Seen};
+use super::summary::EarlierClaims;
 use crate::failure::Failure;
 use crate::holds::linking_to;
 use crate::once;
@@ -254,14 +254,8 @@ impl<'b> History<'b> {
 
     /// Appends the summaries of claims that are due.
     pub(super) async fn summarise_claims(&self, today: BusinessDate) -> Result<(), ClientError> {
-        let seen = Seen {
-            first_seq: self.first,
-            last_seq: self.head,
-            open_notes: self.claims.notes(),
-            transactions: self.gathered,
-        };
         for earlier in self.earlier_claims.iter().flatten() {
-            earlier.summarise(self.books, &seen, today).await?;
+            earlier.summarise(self.books, self.first..=self.head, &self.claims, self.gathered, today).await?;
         }
         Ok(())
     }

@@ -110,14 +110,9 @@ impl Survey {
             .iter()
             .map(String::as_str)
             .filter(|bank| known.account(bank).is_none() && !known.is_house(bank));
-        let named: BTreeSet<&str> = banks
-            .map(|bank| {
-                head_office(bank)
-                    .filter(|head| known.branch_of(head).is_none() && !is_placeholder(bank))
-                    .unwrap_or(bank)
-            })
-            .collect();
-        named.into_iter().collect()
+        let head =
+            |bank| head_office(bank).filter(|it| known.branch_of(it).is_none() && !is_placeholder(bank));
+        Vec::from_iter(BTreeSet::from_iter(banks.map(|bank| head(bank).unwrap_or(bank))))
     }
 }
 
@@ -209,11 +204,8 @@ fn tell_what_is_new(books: &Books<'_>, journal: &v1::Journal, currencies: &[Curr
     }
     if !banks.is_empty() {
         let shown: Vec<String> = banks.iter().take(BANKS_SHOWN).map(|bank| quote(bank)).collect();
-        let more = if banks.len() > shown.len() {
-            format!(" and {} more", banks.len() - shown.len())
-        } else {
-            String::new()
-        };
+        let others = banks.len() - shown.len();
+        let more = if others > 0 { format!(" and {others} more") } else { String::new() };
         books.host.warn(&format!("--init: new banks, without a cap: {}{more}", shown.join(", ")));
     }
 }
@@ -359,22 +351,12 @@ async fn declare(
         }
         let refused = error.refusal().filter(|refusal| refusal.reason != Reason::PermissionDenied);
         let at = refused.and_then(refused_entry).filter(|at| *at < accounts.len());
-        match (at.map(|at| accounts.remove(at)), refused) {
-            (Some((bank, Role::Position)), Some(refusal)) => {
-                books.host.warn(&format!(
-                    "--init: {} gets no account: {}: {}",
-                    quote(bank),
-                    refusal.reason,
-                    refusal.message
-                ));
-            }
-            (Some((system, _)), _) => {
-                return Err(
-                    Failure::from(error).while_doing(format!("the SETTLEMENT account {}", quote(system)))
-                );
-            }
-            _ => return Err(error.into()),
+        let Some((Refusal { reason, message, .. }, at)) = refused.zip(at) else { return Err(error.into()) };
+        let (name, role) = accounts.remove(at);
+        if role != Role::Position {
+            return Err(Failure::from(error).while_doing(format!("the SETTLEMENT account {}", quote(name))));
         }
+        books.host.warn(&format!("--init: {} gets no account: {reason}: {message}", quote(name)));
     }
     Ok(())
 }

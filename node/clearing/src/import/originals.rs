@@ -125,20 +125,17 @@ impl Paid {
     /// Its message type, which no field has: by its key, or else by its `Dbtr` and `Cdtr`, which are banks only in a pacs.009.
     pub(super) fn message_type(&self, banks: &Banks) -> Option<MessageType> {
         let by_key = || banks.names(&self.debited).find_map(|bank| self.kind_by_key(bank));
-        self.kind.or_else(by_key).or_else(|| {
-            match Kept::of(&self.xml) {
-                Kept::Nothing | Kept::Columns(_) => {
-                    return Key::parse(&self.key).map(|_| MessageType::Pacs008);
-                }
-                Kept::Withheld { kind, .. } => return kind,
-                Kept::Element(_) => {}
+        self.kind.or_else(by_key).or_else(|| match Kept::of(&self.xml) {
+            Kept::Nothing | Kept::Columns(_) => Key::parse(&self.key).map(|_| MessageType::Pacs008),
+            Kept::Withheld { kind, .. } => kind,
+            Kept::Element(_) => {
+                let message = self.message()?;
+                let (payment, particulars) = message.instruction(0)?;
+                let parties = [particulars.chain.debtor, particulars.chain.creditor];
+                let has_bank = parties.into_iter().flatten().any(|id| !id.is_empty());
+                let by_form = if has_bank { MessageType::Pacs009 } else { MessageType::Pacs008 };
+                Some(self.kind_by_key(payment.debited_agent).unwrap_or(by_form))
             }
-            let message = self.message()?;
-            let (payment, particulars) = message.instruction(0)?;
-            let parties = [particulars.chain.debtor, particulars.chain.creditor];
-            let has_bank = parties.into_iter().flatten().any(|id| !id.is_empty());
-            let by_form = if has_bank { MessageType::Pacs009 } else { MessageType::Pacs008 };
-            Some(self.kind_by_key(payment.debited_agent).unwrap_or(by_form))
         })
     }
 

@@ -58,13 +58,7 @@ pub(super) struct Division {
     pub(super) duplicate: Option<Cause>,
     /// The seq of a program's return that may be the same one.
     pub(super) similar: Option<u64>,
-    pub(super) unnamed: Option<Unnamed>,
-}
-
-/// A return without RtrId of a held payment. A concurrent import may book an equal one on other POSTs, so the payment is read again once
-/// this return has its claim.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Unnamed {
-    pub(super) first_post: Paid,
-    pub(super) amount: i64,
+    /// For a return without RtrId of a held payment: the first POST. A concurrent import may book an equal return on other POSTs, so the
+    /// payment is read again once this return has its claim.
+    pub(super) unnamed: Option<Paid>,
 }

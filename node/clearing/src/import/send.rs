@@ -129,6 +129,11 @@ impl<'b> Sender<'b> {
             // With RECORD, only some shares of a return might be booked.
             let is_divided = drafts(slots).any(|it| !it.further.is_empty());
             let has_chosen_posts = drafts(slots).any(|it| it.division.has_chosen_posts);
+            // A recorded refusal would be final, although other POSTs may have enough left.
+            let is_outdated = |reason| {
+                has_chosen_posts && matches!(reason, Reason::ReversedAlready | Reason::ReversalExceeds)
+            };
+            let may_record = |reason| is_recordable(reason) && !is_divided && !is_outdated(reason);
             if entries.is_empty() {
                 return Ok(());
             }
@@ -147,20 +152,8 @@ impl<'b> Sender<'b> {
                 Err(ClientError::Refused(refusal)) if refusal.reason == Reason::KeyConflict => {
                     self.resolve_conflicts(slots, &refusal).await?
                 }
-                // A recorded refusal would be final, although other POSTs may have enough left.
                 Err(ClientError::Refused(refusal))
-                    if has_chosen_posts
-                        && matches!(refusal.reason, Reason::ReversedAlready | Reason::ReversalExceeds) =>
-                {
-                    let slot = slots.iter_mut().find(|slot| slot.draft().is_some());
-                    let Some(slot) = slot.filter(|_| !self.is_in_doubt) else {
-                        return Err(Failure::refused(refusal));
-                    };
-                    *slot = Slot::Decided(Cause::ReturnedMeanwhile.into());
-                    true
-                }
-                Err(ClientError::Refused(refusal))
-                    if asked == OnRefusal::RefuseAll && is_recordable(refusal.reason) && !is_divided =>
+                    if asked == OnRefusal::RefuseAll && may_record(refusal.reason) =>
                 {
                     self.guard.reconsider(slots).await?;
                     on_refusal = OnRefusal::Record;
@@ -170,12 +163,16 @@ impl<'b> Sender<'b> {
                     let mut waiting = slots.iter_mut().filter(|slot| slot.draft().is_some());
                     let is_malformed = refusal.reason.is_malformed();
                     // Only a malformed entry cannot have been booked by an earlier attempt.
-                    let at = refused_entry(&refusal).filter(|_| is_malformed || !self.is_in_doubt);
+                    let at = is_outdated(refusal.reason).then_some(0).or(refused_entry(&refusal));
+                    let at = at.filter(|_| is_malformed || !self.is_in_doubt);
                     let Some(slot) = at.and_then(|at| waiting.nth(if is_divided { 0 } else { at })) else {
                         return Err(Failure::refused(refusal));
                     };
-                    let cause = if is_malformed { Cause::Refused } else { Cause::NotTaken };
-                    *slot = Slot::Decided(cause(refusal.reason).into());
+                    *slot = Slot::Decided(Outcome::from(match refusal.reason {
+                        reason if is_outdated(reason) => Cause::ReturnedMeanwhile,
+                        reason if is_malformed => Cause::Refused(reason),
+                        reason => Cause::NotTaken(reason),
+                    }));
                     true
                 }
                 // A refusal after a lost answer ends so, too, although the cluster is well.

@@ -145,10 +145,11 @@ impl<'h> Sources<'h> {
         (journal, accounts): (&v1::Journal, &[v1::Account]),
         (out, scratch): (&Path, PathBuf),
     ) -> Result<Self, Failure> {
-        let order = Arc::new(Order { table: options, ..Order::default() });
+        let answers = Some(out.to_owned());
+        let order = Arc::new(Order { paths: paths.to_vec(), answers, table: options, ..Order::default() });
         let banks = Arc::new(Banks::new(accounts, house_name(accounts)));
         let rules = Rules { order, banks, currencies: currencies_of(journal), ..Rules::default() };
-        let files = files::list(host, paths, Some(out), false)?;
+        let files = files::list(host, &rules.order)?;
         Ok(Self { host, files, uses_files: !paths.is_empty(), rules, scratch, index: None })
     }
 

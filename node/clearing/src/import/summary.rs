@@ -7,6 +7,7 @@
 //! was made.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use tercet_proto::canonical::{BusinessDate, Hash};
 use tercet_proto::client::ClientError;
@@ -16,7 +17,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
 
 use super::books::{Books, concurrently};
-use super::claims;
+use super::claims::{self, Claims};
 use crate::holds::booked_as;
 use crate::once;
 use crate::records::IMPORT_SUMMARY;
@@ -79,16 +80,6 @@ impl Summary {
     }
 }
 
-/// What an import has read of the journal itself.
-pub(super) struct Seen {
-    pub(super) first_seq: u64,
-    pub(super) last_seq: u64,
-    /// Includes each note between these that has an open claim.
-    pub(super) open_notes: BTreeSet<u64>,
-    /// The number of its own transactions.
-    pub(super) transactions: usize,
-}
-
 /// The claims of one date from before an import began.
 pub(super) struct EarlierClaims {
     date: BusinessDate,
@@ -112,19 +103,22 @@ impl EarlierClaims {
         Ok(Self { date, summarised_through: summary.map(|it| it.through_seq), notes })
     }
 
-    /// Appends a new summary if that is due. `today` is the journal's business date.
+    /// Appends a new summary if that is due. `today` is the journal's business date. The import has read the entries `seen`
+    /// itself, so `open` includes their open claims, and it has `transactions` of its own.
     pub(super) async fn summarise(
         &self,
         books: &Books<'_>,
-        seen: &Seen,
+        seen: RangeInclusive<u64>,
+        open: &Claims,
+        transactions: usize,
         today: BusinessDate,
     ) -> Result<(), ClientError> {
         let notes = self.notes.iter().filter_map(|stored| Some((stored.seq, stored.entry.as_ref()?)));
         let notes: Vec<_> =
             notes.map(|(seq, note)| (seq, note, note.payload.len() / claims::CLAIM_BYTES)).collect();
-        let own = if self.date == today { seen.transactions } else { 0 };
+        let own = if self.date == today { transactions } else { 0 };
         let is_due = match self.summarised_through {
-            Some(seq) => seen.last_seq - seq >= RENEWAL_ENTRIES,
+            Some(seq) => seen.end() - seq >= RENEWAL_ENTRIES,
             None => {
                 own + notes.iter().map(|(.., count)| count + CLAIMS_PER_NOTE).sum::<usize>() >= MIN_CLAIMS
             }
@@ -132,11 +126,11 @@ impl EarlierClaims {
         if !is_due {
             return Ok(());
         }
-        let mut listed = seen.open_notes.clone();
-        listed.retain(|seq| (seen.first_seq..=seen.last_seq).contains(seq));
+        let mut listed = open.notes();
+        listed.retain(|seq| seen.contains(seq));
         let mut checked = Vec::new();
-        for (seq, note, count) in notes.into_iter().rev().filter(|(seq, ..)| *seq < seen.first_seq) {
-            if checked.len() + count <= seen.transactions.max(MIN_CHECKED_CLAIMS) {
+        for (seq, note, count) in notes.into_iter().rev().filter(|(seq, ..)| seq < seen.start()) {
+            if checked.len() + count <= transactions.max(MIN_CHECKED_CLAIMS) {
                 checked.extend(claims::made_by(note).map(|((key, attempt), _)| (key.text(attempt), seq)));
             } else {
                 listed.insert(seq);
@@ -149,12 +143,12 @@ impl EarlierClaims {
                 found.unwrap_or_default().entries.into_iter().filter_map(|it| Some(it.entry?.key)).collect();
             listed.extend(batch.iter().filter(|(key, _)| !taken.contains(key)).map(|(_, seq)| *seq));
         }
-        let last = once::get(books.client, &books.journal, By::Seq(seen.last_seq)).await?;
+        let last = once::get(books.client, &books.journal, By::Seq(*seen.end())).await?;
         let Some(chain_hash) = Hash::try_from(&*last.chain_hash).ok().filter(|_| listed.len() <= MAX_LISTED)
         else {
             return Ok(());
         };
-        let note = Summary { through_seq: seen.last_seq, chain_hash, listed }.to_note(self.date, today);
+        let note = Summary { through_seq: *seen.end(), chain_hash, listed }.to_note(self.date, today);
         match once::append(books.client, &books.journal, note).await {
             // Another import has summarised the same entries.
             Err(error) if once::is_key_used(&error) => Ok(()),
