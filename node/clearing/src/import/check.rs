@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use tercet_iso20022::message::MessageType;
 use tercet_proto::canonical::CurrencySpec;
+use tercet_proto::money::format_amount;
 
 use super::files::InputFile;
 use super::input::{Instruction, Part, Reader};
@@ -16,7 +17,6 @@ use super::report::{Described, FAULTS_SHOWN, Finding, Listener};
 use super::verdict::reason;
 use crate::failure::Failure;
 use crate::text::counted;
-use tercet_proto::money::format_amount;
 
 /// What a message or a table holds.
 #[derive(Debug)]
@@ -81,11 +81,8 @@ impl<'a> Check<'a> {
             let (refusal, why) = (reason.code, reason.sentence.as_str());
             self.listener.warn_of(part, &format!("refused ({refusal}): {why}"));
             self.row(part, None, String::new());
-            return self.listener.finding(&Finding::Checked {
-                described: Described::whole(part),
-                refusal,
-                why,
-            });
+            let described = Described::whole(part);
+            return self.listener.finding(&Finding::Checked { described, refusal, why });
         }
         let before = self.refused.transactions;
         let mut sums: BTreeMap<CurrencySpec, i128> = BTreeMap::new();

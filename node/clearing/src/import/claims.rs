@@ -150,10 +150,8 @@ impl Claims {
         let ours = drafts.flat_map(|draft| draft.marks().map(move |mark| (mark, draft)));
         let ours: HashMap<Mark, &Draft<'_>> = ours.collect();
         let is_before = |key: Key, (seq, marks): &(u64, [Mark; 2])| {
-            marks
-                .iter()
-                .filter_map(|mark| ours.get(mark))
-                .any(|draft| draft.key != key && Some(*seq) < draft.claim)
+            let mut sharing = marks.iter().filter_map(|mark| ours.get(mark));
+            sharing.any(|draft| draft.key != key && Some(*seq) < draft.claim)
         };
         let rivals =
             self.0.iter().filter(|((key, _), claims)| claims.iter().any(|claim| is_before(*key, claim)));

@@ -94,11 +94,8 @@ fn of_rows(ours: &str, theirs: &str) -> Details {
     // A customer may also have been replaced under another header.
     let [gained, lost] = [0, 1].map(|side| {
         let is_unmatched = |cell| columns.values().all(|pair| differs(cell, pair[1 - side]));
-        columns
-            .iter()
-            .filter(|(_, pair)| is_unmatched(pair[side]))
-            .map(|(header, _)| is_customer(header))
-            .max()
+        let unmatched = columns.iter().filter(|(_, pair)| is_unmatched(pair[side]));
+        unmatched.map(|(header, _)| is_customer(header)).max()
     });
     let [our_cells, their_cells] = [0, 1].map(|side| {
         let mut cells = Vec::from_iter(columns.values().map(|pair| pair[side]));

@@ -3,6 +3,7 @@
 //! Invariants: an entry's first posting is its debit; but for its accounts, an entry depends only on its transaction and, for a return,
 //! on the payment.
 
+use tercet_iso20022::message::MessageType;
 use tercet_iso20022::message::{Amount, Transaction};
 use tercet_ledger::payment::Party;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
@@ -14,13 +15,10 @@ use tercet_proto::v1::posting::Side;
 use super::calendar::Calendar;
 use super::causes::Cause;
 use super::details::{self, Details};
-
 use super::input::{Instruction, Part};
 use super::keys::{Key, Mark, is_given};
 use super::paid::{Division, Paid};
 use super::payload::{self, Kept, asked_date};
-use tercet_iso20022::message::MessageType;
-
 use crate::participants::{Banks, bank_name};
 
 /// A request ends with the entry whose payload reaches this sum.
@@ -49,12 +47,10 @@ impl Terms {
         let (None, Some(date), Some(amount)) = (&it.fault, it.date, it.amount) else {
             return Err(Cause::Fault);
         };
+        let has_other_digits = |it: &CurrencySpec| it.code == amount.currency.code && *it != amount.currency;
         if Some(date) > calendar.today {
             Err(Cause::FutureDate)
-        } else if currencies
-            .iter()
-            .any(|known| known.code == amount.currency.code && *known != amount.currency)
-        {
+        } else if currencies.iter().any(has_other_digits) {
             Err(Cause::OtherDigits)
         } else {
             Ok(Self { date, entry_date: calendar.entry_date(date), amount })

@@ -5,25 +5,21 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use futures::TryStreamExt;
-
 use tercet_calendar::plus_days;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
-
 use tercet_proto::v1::entry::Kind;
+use tokio::time::Instant;
 
 use super::books::{Books, concurrently, detached};
+use super::causes::{Cause, Finality};
 use super::entries::{Draft, mark_of_return};
 use super::history::History;
 use super::input::Instruction;
 use super::keys::Key;
-
-use super::causes::{Cause, Finality};
 use super::repetitions::{self, Fingerprints, Shared};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot, drafts};
 use super::twins::{Finding, Kinship, by_holder, judge};

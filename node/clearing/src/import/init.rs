@@ -7,14 +7,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use tercet_iso20022::message::MessageType;
 use tercet_iso20022::write::derived_id;
 use tercet_ledger::level;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::ClientError;
 use tercet_proto::limits::{MAX_CURRENCIES, MAX_PARTICIPANTS};
+use tercet_proto::money::format_count;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
@@ -22,6 +21,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, DaysRule};
+use tokio::time::Instant;
 
 use super::Order;
 use super::books::Books;
@@ -36,7 +36,6 @@ use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;
 use crate::once::{append, append_named, is_key_used, is_refused_as};
 use crate::participants::{Banks, bank_name, head_office};
-use tercet_proto::money::format_count;
 
 /// So many accounts are declared in one request.
 const DECLARATIONS: usize = 1_000;
@@ -105,11 +104,8 @@ impl Survey {
     /// The banks that need an account. A branch gets that of its head office, even before a file names that, so the order of the files does not
     /// matter. Only a journal that keeps another branch of it apart keeps this one apart, too. The clearing house is no bank.
     fn new_banks(&self, known: &Banks) -> Vec<&str> {
-        let banks = self
-            .banks
-            .iter()
-            .map(String::as_str)
-            .filter(|bank| known.account(bank).is_none() && !known.is_house(bank));
+        let is_new = |bank: &&str| known.account(bank).is_none() && !known.is_house(bank);
+        let banks = self.banks.iter().map(String::as_str).filter(is_new);
         let head =
             |bank| head_office(bank).filter(|it| known.branch_of(it).is_none() && !is_placeholder(bank));
         Vec::from_iter(BTreeSet::from_iter(banks.map(|bank| head(bank).unwrap_or(bank))))

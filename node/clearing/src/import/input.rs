@@ -2,6 +2,7 @@
 //!
 //! Invariant: a file is read and checked as a whole before any of it is used.
 
+use std::collections::HashSet;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
@@ -11,10 +12,8 @@ use tercet_iso20022::message::{
 use tercet_iso20022::read::{self, FileError, Form};
 use tercet_iso20022::table::{self, Payment, Payments, Warning};
 use tercet_iso20022::write::pacs002::StatusReason;
-use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+use tercet_proto::canonical::{BusinessDate, CurrencySpec, sha256};
 use tercet_proto::text::quote;
-
-use std::collections::HashSet;
 
 use super::causes::Cause;
 use super::columns::Columns;
@@ -25,7 +24,6 @@ use super::{Order, route};
 use crate::context::Host;
 use crate::participants::Banks;
 use crate::text::hex;
-use tercet_proto::canonical::sha256;
 
 /// One message, the table of a file, or a whole file that is not used.
 #[derive(Debug)]
@@ -158,7 +156,7 @@ pub(super) struct Reader<'f> {
     /// The parts of the file that is likely to be asked for next.
     kept: Vec<Part<'f>>,
     /// The tables whose warnings are printed.
-    warned: std::collections::HashSet<&'f std::path::Path>,
+    warned: HashSet<&'f std::path::Path>,
 }
 
 impl<'f> Reader<'f> {

@@ -170,11 +170,10 @@ impl Paid {
         };
         let is_date =
             |text: &&str| text.get(..10).and_then(BusinessDate::parse).is_some_and(|it| self.has_date(it));
+        let has_other_message =
+            differs(&ids.message_id, named.message_id) && !may_have_carried(named.message_id, self.seq);
         [
-            (
-                differs(&ids.message_id, named.message_id) && !may_have_carried(named.message_id, self.seq),
-                Cause::WrongMessageId,
-            ),
+            (has_other_message, Cause::WrongMessageId),
             (named_type.is_some_and(is_other_type), Cause::WrongMessageType),
             (has_other_reference, Cause::WrongReference),
             (!particulars.original_amounts.iter().flatten().all(is_amount), Cause::WrongAmount),

@@ -5,19 +5,17 @@
 use std::collections::{BTreeMap, HashSet};
 
 use serde::Serialize;
-
 use tercet_iso20022::write::decimal;
 use tercet_iso20022::write::pacs002::{Status, StatusReason};
 use tercet_proto::canonical::BusinessDate;
+use tercet_proto::money::format_count;
 
 use super::causes::Cause;
-
 use super::input::{Content, Instruction, Part};
 use super::names::is_placeholder;
 use super::slots::{Outcome, Remark};
 use crate::failure::{Failure, FailureKind};
 use crate::text::{counted, printable};
-use tercet_proto::money::format_count;
 
 /// So many transactions that are not booked are named. `--json` and the answers have all of them.
 pub(super) const FAULTS_SHOWN: u64 = 20;

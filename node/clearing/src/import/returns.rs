@@ -191,12 +191,10 @@ fn fitting<'p>(
 ) -> Result<Vec<&'p Paid>, Cause> {
     let named = candidates.filter(|paid| paid.is_named_by(back));
     let (fitting, others): (Vec<_>, Vec<_>) = named.partition(|paid| is_between(back, paid, banks));
+    let shares_bank = |it: &&Paid| has_paid(back, it, banks) || banks.owns(back.debited_agent, &it.debited);
     if !fitting.is_empty() {
         Ok(fitting)
-    } else if others
-        .iter()
-        .any(|paid| has_paid(back, paid, banks) || banks.owns(back.debited_agent, &paid.debited))
-    {
+    } else if others.iter().any(shares_bank) {
         Err(Cause::NotPaid)
     } else {
         // Each step of a chain of banks has the same references, and this return's step may be yet to come.

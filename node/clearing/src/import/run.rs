@@ -11,10 +11,9 @@ use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answers::Answers;
 use super::books::Books;
+use super::causes::Cause;
 use super::entries::{Draft, PAYLOAD_BYTES, Terms};
 use super::files::InputFile;
-
-use super::causes::Cause;
 use super::input::{Content, Instruction, Part, Reader};
 use super::keys::Key;
 use super::report::Report;

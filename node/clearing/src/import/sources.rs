@@ -214,10 +214,8 @@ impl<'h> Sources<'h> {
         let (Some(index), [debit, credit]) = (&self.index, &entry.postings[..]) else { return Ok(None) };
         let (labels, account) = if entry.link.is_some() {
             let references = [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id].map(String::as_str);
-            (
-                labels_of_return([&ids.message_id, &ids.instruction_id], debit.amount, references),
-                &debit.account,
-            )
+            let labels = labels_of_return([&ids.message_id, &ids.instruction_id], debit.amount, references);
+            (labels, &debit.account)
         } else {
             (vec![label_of_payment(key, &ids.message_id, &ids.end_to_end_id, debit.amount)], &credit.account)
         };
