@@ -3,7 +3,8 @@
 //! The log refuses entries before its last segment is full, but Raft cannot handle a refusal: its entries then wait in memory. So
 //! the space is checked before anything is proposed or accepted from a leader, with a margin for the entries under way. Entries
 //! also pile up in memory behind a disk that completes no write (frozen, suspended, or a controller that resets). Such a disk
-//! reports no error, and other nodes commit without it, so only the clock reveals it (docs/design/storage.md).
+//! reports no error, and other nodes commit without it, so only the clock reveals it (docs/design/storage.md). While the log is idle, the
+//! server's probes stand in for its writes.
 //!
 //! Invariants: only entries are refused; votes, truncations, reads and heartbeats continue; when there is space again, or the disk
 //! works again, appends are accepted without a restart; a node that was suspended itself does not mistake its disk for a stalled
@@ -77,7 +78,7 @@ impl DiskState {
 /// Tracks whether the disk completes its work.
 #[derive(Debug, Default)]
 struct Progress {
-    /// The number of durable batches at the last check, and the time of that check.
+    /// The number of completed writes at the last check, and the time of that check.
     last: Option<(u64, Instant)>,
     still: Duration,
 }
@@ -85,14 +86,47 @@ struct Progress {
 impl Progress {
     /// How long the disk has had work and completed none of it.
     fn look(&mut self, stats: &LogStats, now: Instant) -> Duration {
-        let before = self.last.replace((stats.batches, now));
+        self.update(stats.batches, stats.waits_for_disk, now)
+    }
+
+    fn update(&mut self, completed: u64, is_waiting: bool, now: Instant) -> Duration {
+        let before = self.last.replace((completed, now));
         self.still = match before {
-            Some((batches, at)) if stats.waits_for_disk && batches == stats.batches => {
+            Some((earlier, at)) if is_waiting && earlier == completed => {
                 self.still + now.saturating_duration_since(at).min(LOOK_MAX)
             }
             _ => Duration::ZERO,
         };
         self.still
+    }
+}
+
+/// Tracks the flushes that test the disk while the log is idle.
+#[derive(Debug, Default)]
+struct Probes {
+    is_in_flight: bool,
+    ended: u64,
+    progress: Progress,
+    /// Durations of the last three flushes, oldest first. The log's writes between two probes count as one.
+    flushes: [Duration; 3],
+    /// The log's durable batch at the last successful probe.
+    after_batch: Option<u64>,
+}
+
+impl Probes {
+    /// How long a probe has waited while the disk has completed nothing, for the log either.
+    fn look(&mut self, stats: &LogStats, now: Instant) -> Duration {
+        self.progress.update(self.ended + stats.batches, self.is_in_flight, now)
+    }
+
+    fn push(&mut self, flush: Duration) {
+        self.flushes = [self.flushes[1], self.flushes[2], flush];
+    }
+
+    fn median(&self) -> Duration {
+        let mut sorted = self.flushes;
+        sorted.sort_unstable();
+        sorted[1]
     }
 }
 
@@ -108,6 +142,7 @@ struct Assumed {
 pub struct DiskRoom {
     state: watch::Sender<DiskState>,
     progress: Mutex<Progress>,
+    probes: Mutex<Probes>,
     assumed: Mutex<Assumed>,
     /// The space that moving the log's records into units would take now.
     archiving_bytes: AtomicU64,
@@ -174,7 +209,7 @@ impl DiskRoom {
         let stats = log.stats();
         let (free, still) = {
             let assumed = lock(&self.assumed);
-            let seen = lock(&self.progress).look(&stats, now);
+            let seen = lock(&self.progress).look(&stats, now).max(lock(&self.probes).look(&stats, now));
             (assumed.free_bytes.or(free), assumed.still.unwrap_or(seen))
         };
         let for_units =
@@ -188,6 +223,35 @@ impl DiskRoom {
             *known = now;
             changed
         });
+    }
+
+    /// Notes that a probe waits for the disk.
+    #[doc(hidden)]
+    pub fn begin_probe(&self) {
+        lock(&self.probes).is_in_flight = true;
+    }
+
+    /// Notes the end of a probe, and how long its flush took. None: it has failed.
+    #[doc(hidden)]
+    pub fn end_probe(&self, log: &SegmentLog, took: Option<Duration>) {
+        let batch = log.durable_batch();
+        let log_flush = log.flush_time();
+        let mut probes = lock(&self.probes);
+        probes.is_in_flight = false;
+        probes.ended += 1;
+        let Some(took) = took else { return };
+        if probes.after_batch.replace(batch) != Some(batch) {
+            probes.push(log_flush);
+        }
+        probes.push(took);
+    }
+
+    /// The median duration of the last three flushes: the log's, or the probes' if they are newer.
+    pub(crate) fn flush_time(&self, log: &SegmentLog) -> Duration {
+        let batch = log.durable_batch();
+        let log_flush = log.flush_time();
+        let probes = lock(&self.probes);
+        if probes.after_batch == Some(batch) { probes.median() } else { log_flush }
     }
 
     /// From the next check on, clients must leave this much more space: segments are freed only after their records are in units.
@@ -337,6 +401,29 @@ mod tests {
         }
         room.look(&log, None, 0, begun + 21 * LOOK);
         assert_eq!((reason(&room, &log), room.why_not(&log)), (None, None), "it moves again");
+    }
+
+    #[test]
+    fn probes_reveal_a_stalled_or_slow_disk_under_an_idle_log() {
+        let (log, mut driver) = log();
+        (0..20).for_each(|_| _ = driver.step(1));
+        let room = DiskRoom::default();
+        let mut now = Instant::now();
+        let mut stalls = || {
+            for _ in 0..=20 {
+                now += LOOK;
+                room.look(&log, None, 0, now);
+            }
+            room.stands_still().is_some()
+        };
+        assert!(!stalls());
+        room.begin_probe();
+        assert!(stalls());
+        room.end_probe(&log, Some(STILL_AFTER));
+        assert!(!stalls());
+        assert!(room.flush_time(&log) < LOOK, "one slow flush makes no slow disk");
+        room.end_probe(&log, Some(STILL_AFTER));
+        assert_eq!(room.flush_time(&log), STILL_AFTER);
     }
 
     /// Followers with nearly full disks still take a new leader's first entry. Otherwise nothing could be read.

@@ -3,7 +3,7 @@
 //! `contact` reports members that are lost and regained; `topology` follows the cluster's topology and changes it; `alone` checks
 //! that this process is the only one of its data directory, and that the directory has lost nothing; `level` raises the cluster's
 //! level; `drills` imposes the faults of drills; `policy` changes what class `geo` does without the remote site; `operation` is about planned operations;
-//! `restored` says whom a restored node waits for. Takeovers are in [`crate::succession`].
+//! `restored` says whom a restored node waits for; `disk_probe` tests an idle disk. Takeovers are in [`crate::succession`].
 //!
 //! Invariants: a node with an empty log answers no peer before enough other nodes have confirmed that its id does not belong to
 //! another data directory (`admission`; a wiped voter would have lost its votes and acknowledgements); only one membership can ever
@@ -13,6 +13,7 @@ pub mod access;
 mod admission;
 pub(crate) mod alone;
 pub(crate) mod contact;
+mod disk_probe;
 pub mod drills;
 mod encrypted;
 pub mod level;
@@ -79,6 +80,7 @@ pub(crate) fn start_forming_at(node: &Arc<Node>, form_level: u16) {
     for task in tasks.into_iter().chain(node.replica.upkeep()) {
         spawn_until_stopped(node, task);
     }
+    spawn_until_stopped(node, Box::pin(disk_probe::run(node.clone())));
     spawn_until_stopped(node, Box::pin(topology::keep_roles(node.clone())));
     for group in 0..node.groups.count() {
         spawn_until_stopped(node, Box::pin(contact::tell_of_members(node.clone(), group)));

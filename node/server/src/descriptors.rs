@@ -11,7 +11,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tercet_storage::disk::LOG_DESCRIPTORS;
 use tercet_storage::index::INDEX_DESCRIPTORS;
 
-/// Three listeners, LOCK, NODE or a proof while it is written, and reading the process' own statistics. Descriptors that were open
+/// Three listeners, LOCK, the disk's probe, NODE or a proof while it is written, and reading the process' own statistics. Descriptors that were open
 /// before the node started (standard streams, the runtime's own) are counted at the start.
 const FOR_NODE: u64 = 8;
 /// Three connections to and three from each of four peers. Their probes, and a connection that is being replaced, use the spare descriptors.

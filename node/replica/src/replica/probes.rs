@@ -74,7 +74,7 @@ impl Replica {
             slow: known.window.is_poor(),
         };
         let links = self.probes.lock().iter().map(link).collect();
-        v1::NodeStatus { links, flush_us: whole(self.log().flush_time().as_micros()), ..status }
+        v1::NodeStatus { links, flush_us: whole(self.room().flush_time(self.log()).as_micros()), ..status }
     }
 }
 
