@@ -4,6 +4,7 @@
 
 mixed     Three encrypted nodes and two plain ones: refusals, rewrapping, rot and tampering, repair, and replacing nodes both ways.
 city      The encrypted city is lost: salvage, rejoin, and a takeover that gives up the end of an encrypted log.
+keyless   An encrypted node that is replaced or rejoined without its key raises an alarm, until it has a key or `--unencrypted`.
 level     An encrypted node joins only when the cluster is raised. If TERCET_RELEASED_BIN is of level 1, it refuses its directory.
 late      A new encrypted cluster raises itself even if it has formed before one of its nodes could take part.
 waiting   An encrypted node that waits for `level raise` does not prevent the raise, and then joins without a restart.
@@ -30,6 +31,7 @@ from kit.commands import finished, run_tercet, tercet_says
 from kit.damage import flip
 from kit.metrics import gauge
 from kit.takeover import accept, plan_of, take_over
+from kit.verdicts import health
 from kit.versions import speaks
 
 JOURNAL, ACCOUNT, KEY, PAYLOAD = "planted-journal", "PLANTED-ACCOUNT", "planted-key", "planted payload"
@@ -132,6 +134,19 @@ class Bank(Cluster):
     def hides(self) -> None:
         for name in self.flags:
             assert not planted(self[name].dir), f"{name} shows something in {planted(self[name].dir)}"
+
+
+def expect_alarms(cluster: Bank, *names: str) -> None:
+    """Waits until exactly these nodes report that they are no longer encrypted."""
+
+    def alarmed() -> set[str]:
+        return {warning["node"] for warning in health(cluster)["warnings"] if warning["kind"] == "encryption_lost"}
+
+    wait_for(f"health warns of {names}", lambda: alarmed() == set(names))
+    status = cluster.leader().says("status")
+    for node in cluster.running():
+        assert gauge(node, "tercet_log", "encryption_lost") == (f"{node.name}: it is NOT ENCRYPTED" in status) == (node.name in names), status
+    wait_for_each([cluster[name] for name in names], "logs the alarm", lambda node: "NOT ENCRYPTED" in node.said())
 
 
 def wrong_keys(cluster: Bank) -> None:
@@ -273,6 +288,7 @@ def mixed(dir: Path, entries: int) -> None:
         cluster.launch(*cluster)
         cluster.append("recent", 60)
         cluster.agree()
+        expect_alarms(cluster, "a2")
         stop(*cluster)
         cluster.hides()
         for node in cluster:
@@ -331,6 +347,48 @@ def city(dir: Path, entries: int) -> None:
         cluster.agree()
         assert "rot" in tercet_says("inspect", remote.dir / "given-up-2", *cluster.flags["c1"])
         cluster.hides()
+
+
+def keyless(dir: Path, entries: int) -> None:
+    with Bank(dir, ["a1", "a2", "b1", "c1"]) as cluster:
+        remote, replaced = cluster["c1"], cluster["b1"]
+
+        def remote_log() -> str:
+            return str(run_tercet("inspect", remote.dir, *cluster.flags["c1"], code=None).stdout)
+
+        cluster.launch(*cluster, more=("--form-level", 4))
+        cluster.whole()
+        books_everywhere(cluster, entries)
+        assert "is encrypted" not in remote_log(), "level 4 has no such command"
+        cluster.do("level", "raise")
+        wait_for("four nodes are recorded", lambda: remote_log().count("is encrypted") == 4)
+        expect_alarms(cluster)
+
+        replaced.kill()
+        shutil.rmtree(replaced.dir)
+        cluster.do("member", "replace", "b1")
+        assert replaced.start("--unencrypted", "--key-file", str(cluster.key)).wait_exit() == 2
+        del cluster.flags["b1"]
+        cluster.launch(replaced, more=("--join",))
+        expect_alarms(cluster, "b1")
+        cluster.do("member", "promote", "b1")
+        stop(*cluster)
+        cluster.launch(*cluster)
+        expect_alarms(cluster, "b1")
+        stop(replaced)
+        cluster.launch(replaced, more=("--unencrypted",))
+        wait_for("the choice is recorded", lambda: "unencrypted on purpose" in remote_log())
+
+        # a1 loses its key, a2 keeps it, b1 is plain on purpose, and b2 never had one.
+        cluster.kill(*CITY)
+        take_over(remote)
+        del cluster.flags["a1"]
+        for name in CITY:
+            run_tercet("rejoin", "--data-dir", cluster[name].dir, "--endpoint", remote.endpoint)
+            cluster.launch(cluster[name], more=("--join",))
+        cluster.agree()
+        expect_alarms(cluster, "a1")
+        assert "NOT ENCRYPTED" not in cluster["b2"].said()
 
 
 def replace_at_level_one(cluster: Bank, node: Node) -> None:
@@ -395,9 +453,9 @@ def waiting(dir: Path, entries: int) -> None:
 
 
 @pytest.mark.long
-@cases("mixed", "city", "level", "late", "waiting")
+@cases("mixed", "city", "keyless", "level", "late", "waiting")
 def trial(dir: Path) -> str:
-    stories = {story.__name__: story for story in (mixed, city, level, late, waiting)}
+    stories = {story.__name__: story for story in (mixed, city, keyless, level, late, waiting)}
     parser = argparse.ArgumentParser()
     parser.add_argument("--entries", type=int, default=400)
     parser.add_argument("stories", nargs="*", default=list(stories))

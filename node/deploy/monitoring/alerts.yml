@@ -293,6 +293,14 @@ groups:
         annotations:
           summary: "Encrypted data on {{ $labels.node }} was changed by somebody without its key."
           runbook_url: docs/encryption.md#damage-and-tampering
+      - alert: TercetEncryptionLost
+        expr: tercet_log{what="encryption_lost"} > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }} was encrypted before, and now stores plain data."
+          runbook_url: docs/encryption.md#a-node-is-no-longer-encrypted
       - alert: TercetOffloadStoreAway
         expr: max by (job, store) (avg_over_time(tercet_offload{what="away"}[5m])) > 0.2
         for: 10m

@@ -256,6 +256,7 @@ tests:
       - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="stalled_ms"}', values: "0 1x70" }
       - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="above_bound"}', values: "0 1x70" }
       - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="tamperings"}', values: "0 1x70" }
+      - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="encryption_lost"}', values: "0 1x70" }
       - { series: 'tercet_offload{job="tercet", instance="a1:7301", node="a1", what="away"}', values: "0 1x70" }
       - { series: 'tercet_offload{job="tercet", instance="a1:7301", node="a1", what="bad_objects"}', values: "0 1x70" }
       - { series: 'tercet_archive{job="tercet", instance="a1:7301", node="a1", group="0", what="damaged_units"}', values: "0 1x70" }
@@ -280,6 +281,7 @@ tests:
           - { labels: '{alertname="TercetGroupQuarantined"}', value: 1 }
           - { labels: '{alertname="TercetRecordsLost"}', value: 1 }
           - { labels: '{alertname="TercetTampering"}', value: 1 }
+          - { labels: '{alertname="TercetEncryptionLost"}', value: 1 }
           - { labels: '{alertname="TercetOffloadObjectBad"}', value: 1 }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 70m
@@ -296,6 +298,7 @@ tests:
           - { labels: '{alertname="TercetGroupQuarantined"}', value: 1 }
           - { labels: '{alertname="TercetRecordsLost"}', value: 1 }
           - { labels: '{alertname="TercetTampering"}', value: 1 }
+          - { labels: '{alertname="TercetEncryptionLost"}', value: 1 }
           - { labels: '{alertname="TercetOffloadObjectBad"}', value: 1 }
           - { labels: '{alertname="TercetNodeWarns"}', value: 1 }
           - { labels: '{alertname="TercetReplicaLags"}', value: 1 }

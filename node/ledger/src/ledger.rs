@@ -631,6 +631,10 @@ impl Ledger {
                 let (incarnation, new) = self.catalog.register(self.group, node_id, registered);
                 Outcome::NodeRegistered { node_id, incarnation, new }
             }
+            Command::SetEncryption { node_id, expected } => {
+                self.catalog.set_encryption(self.group, node_id, expected);
+                Outcome::OperationSet
+            }
             Command::DegradedFor { since_index, elapsed_ms } => {
                 self.regime.lasted(since_index, elapsed_ms);
                 Outcome::RegimeSet { new: false }
@@ -937,6 +941,13 @@ impl Ledger {
     #[must_use]
     pub fn registered_incarnation(&self, node_id: u64) -> Option<u64> {
         self.registered(node_id).map(|known| known.incarnation)
+    }
+
+    /// Group 0: whether a node has had an encrypted data directory, and its operator has not chosen a plain one since.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expects_encryption(&self, node_id: u64) -> bool {
+        self.catalog.encrypted.contains(&node_id)
     }
 
     /// Group 0: a message about the nodes that keep the cluster from reaching `level`, and what to do. Nodes in `outside` are

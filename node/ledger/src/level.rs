@@ -41,6 +41,10 @@ pub const RECOVERY: u16 = 4;
 #[doc(hidden)]
 pub const HOLD_DETAILS: u16 = 4;
 
+/// The level from which the cluster remembers which nodes are encrypted.
+#[doc(hidden)]
+pub const ENCRYPTED_NODES: u16 = 5;
+
 /// The level from which unique references and deliveries follow the [model of a payment](crate::payment).
 #[doc(hidden)]
 pub const PAYMENT_RULES: u16 = 5;

@@ -3,7 +3,8 @@
 //! `contact` reports members that are lost and regained; `topology` follows the cluster's topology and changes it; `alone` checks
 //! that this process is the only one of its data directory, and that the directory has lost nothing; `level` raises the cluster's
 //! level; `drills` imposes the faults of drills; `policy` changes what class `geo` does without the remote site; `operation` is about planned operations;
-//! `restored` says whom a restored node waits for; `disk_probe` tests an idle disk. Takeovers are in [`crate::succession`].
+//! `restored` says whom a restored node waits for; `disk_probe` tests an idle disk; `encryption_alarm` notices a node that is no longer
+//! encrypted. Takeovers are in [`crate::succession`].
 //!
 //! Invariants: a node with an empty log answers no peer before enough other nodes have confirmed that its id does not belong to
 //! another data directory (`admission`; a wiped voter would have lost its votes and acknowledgements); only one membership can ever
@@ -16,6 +17,7 @@ pub(crate) mod contact;
 mod disk_probe;
 pub mod drills;
 mod encrypted;
+pub(crate) mod encryption_alarm;
 pub mod level;
 pub mod operation;
 pub mod policy;
@@ -81,6 +83,8 @@ pub(crate) fn start_forming_at(node: &Arc<Node>, form_level: u16) {
         spawn_until_stopped(node, task);
     }
     spawn_until_stopped(node, Box::pin(disk_probe::run(node.clone())));
+    spawn_until_stopped(node, Box::pin(encryption_alarm::keep_records(node.clone())));
+    spawn_until_stopped(node, Box::pin(encryption_alarm::announce(node.clone())));
     spawn_until_stopped(node, Box::pin(topology::keep_roles(node.clone())));
     for group in 0..node.groups.count() {
         spawn_until_stopped(node, Box::pin(contact::tell_of_members(node.clone(), group)));
@@ -165,6 +169,7 @@ async fn hello_all(
         // From a node that does not know this one, only the topology is used.
         answers.retain(|_, answer| !answer.stranger);
     }
+    encryption_alarm::note_answers(node, &answers);
     answers
 }
 

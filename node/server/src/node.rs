@@ -67,8 +67,19 @@ pub struct Node {
     pub fresh: bool,
     /// Whether it only joins a cluster that exists, and never forms one.
     pub joins: bool,
+    /// Whether its operator has confirmed that the data directory is not encrypted.
+    pub(crate) unencrypted: bool,
+    /// What its peers have last reported of its encryption.
+    pub(crate) reported_encryption: watch::Sender<EncryptionRecord>,
     /// Set when the node is stopping.
     pub stopping: watch::Receiver<bool>,
+}
+
+/// Whether the cluster expects a node to be encrypted, as of an index in the log of group 0.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct EncryptionRecord {
+    pub(crate) applied_index: u64,
+    pub(crate) expected: bool,
 }
 
 impl Node {

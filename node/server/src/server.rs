@@ -302,6 +302,7 @@ impl Server {
             keep_local_days,
             calendar,
             restrict_metrics,
+            unencrypted,
         } = options;
         let tables = TableOptions { filter_bytes: key_filter_bytes, ..TableOptions::default() };
         let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
@@ -354,7 +355,7 @@ impl Server {
         attach::attach_stores(&log, &identity, &offload);
         let (stopping, stop) = watch::channel(false);
         let node = match build_node(topology, name, identity, opened, descriptors, clock, stop).await {
-            Ok(node) => Arc::new(Node { joins, overwrites, ..node }),
+            Ok(node) => Arc::new(Node { joins, overwrites, unencrypted, ..node }),
             Err(error) => return Err(given_up(&log, &dir, error)),
         };
         for (peer, distance) in distances {
@@ -509,6 +510,8 @@ async fn build_node(
         awaited: watch::Sender::new(None),
         fresh,
         joins: false,
+        unencrypted: false,
+        reported_encryption: watch::Sender::default(),
         stopping,
     })
 }

@@ -15,7 +15,7 @@ use tercet_storage::SegmentLog;
 use crate::backup_age;
 use crate::clock::now_us;
 use crate::controller::contact::describe_clock;
-use crate::controller::{alone, drills};
+use crate::controller::{alone, drills, encryption_alarm};
 use crate::epoch::Standing as InEpoch;
 use crate::ledger::{Operation, Preference};
 use crate::metrics::resident_bytes;
@@ -194,6 +194,7 @@ impl Node {
                 .still
                 .map_or(0, |still| u64::try_from(still.as_millis()).unwrap_or(u64::MAX)),
             unflushed_bytes: self.log().unfinished_bytes(),
+            encryption_lost: encryption_alarm::is_raised(self),
             ..Default::default()
         });
         self.with_links(status)

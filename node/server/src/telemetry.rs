@@ -150,6 +150,7 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
     set("above_bound", u64::from(told.log_bound_segments > 0 && told.log_segments > told.log_bound_segments));
     set("stray_files", told.stray_files.len() as u64);
     set("encrypted", u64::from(node.identity.key().is_some()));
+    set("encryption_lost", u64::from(told.encryption_lost));
     set("tamperings", node.identity.key().map_or(0, |key| key.tamperings()));
     set("bad_tables", node.bad_tables().0);
     let disk = node.room().state();

@@ -86,6 +86,9 @@ pub(crate) struct ServeArgs {
     keys: KeyArgs,
     #[command(flatten)]
     vault: VaultArgs,
+    /// Confirms that a node which was encrypted now has a plain data directory, and ends that alarm. One start with it is enough
+    #[arg(long)]
+    unencrypted: bool,
     #[command(flatten)]
     stores: OffloadArgs,
     /// With --offload: a unit stays on the node until it is this many days old. Younger ones that are offloaded are fetched again
@@ -176,6 +179,11 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
         );
         keys = WrappingKeys::default();
     }
+    if args.unencrypted && !keys.is_empty() {
+        return Err(Failure::input(
+            "--unencrypted: the node is also given a key for its data directory; leave out one of the two",
+        ));
+    }
     let reuse = args.reuse.map(|former| reusable(former, &args.data_dir, &keys)).transpose()?.flatten();
     let mut readiness = None;
     if let Some(address) = &args.ready_listen {
@@ -191,6 +199,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     options.calendar = args.calendar;
     options.restrict_metrics = args.restrict_metrics;
     options.keys = keys;
+    options.unencrypted = args.unencrypted;
     (options.offload, options.keep_local_days) = (offload, args.keep_local_days);
     let server = Server::start_with_options(config, options)
         .await

@@ -4097,6 +4097,9 @@ pub struct NodeStatus {
     /// The stores of `serve --offload`.
     #[prost(message, repeated, tag = "85")]
     pub offload_stores: ::prost::alloc::vec::Vec<OffloadStore>,
+    /// Its data directory is not encrypted, although an earlier one of this node was. Not in `warnings`, because the node works. Level 5.
+    #[prost(bool, tag = "90")]
+    pub encryption_lost: bool,
     /// The node's clock, microseconds since 1970. 0: its version does not tell it.
     #[prost(sint64, tag = "120")]
     pub now_us: i64,
@@ -4113,7 +4116,7 @@ pub struct NodeStatus {
     /// What its probes have found of its links to the other voters. Empty below level 3, or if its version does not tell it.
     #[prost(message, repeated, tag = "140")]
     pub links: ::prost::alloc::vec::Vec<LinkStatus>,
-    /// The median duration of its log's last three flushes, in microseconds. 0: not known.
+    /// The median duration of the last three flushes of its log, or of its probes while the log is idle, in microseconds. 0: not known.
     #[prost(uint64, tag = "141")]
     pub flush_us: u64,
     /// The abandoned histories that are neither salvaged nor written off. They are not in `warnings`, because the node itself is sound.
@@ -8289,6 +8292,12 @@ pub struct HelloResponse {
     /// Where the logs of a fenced node end, once its groups have stopped.
     #[prost(message, optional, tag = "44")]
     pub end: ::core::option::Option<OldEnd>,
+    /// Whether the asked node is meant to be encrypted: true if its data directory is, false if it runs with `--unencrypted`. Absent: neither.
+    #[prost(bool, optional, tag = "90")]
+    pub wants_encryption: ::core::option::Option<bool>,
+    /// The cluster remembers the asker's node id as encrypted, as of `applied_index`. Level 5.
+    #[prost(bool, tag = "91")]
+    pub expects_encryption: bool,
 }
 /// A node's copy of the logs.
 #[derive(Clone, PartialEq, ::prost::Message)]

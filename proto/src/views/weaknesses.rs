@@ -21,6 +21,8 @@ pub enum WeaknessKind {
     SlowDisk,
     /// A node's archive has damaged or lost records.
     LostRecords,
+    /// A node that was encrypted stores plain data.
+    EncryptionLost,
 }
 
 impl WeaknessKind {
@@ -32,6 +34,7 @@ impl WeaknessKind {
             Self::SlowNode => "slow_node",
             Self::SlowDisk => "slow_disk",
             Self::LostRecords => "lost_records",
+            Self::EncryptionLost => "encryption_lost",
         }
     }
 }
@@ -94,6 +97,11 @@ pub fn weaknesses(views: &[NodeView]) -> Vec<Weakness> {
                 WeaknessKind::SlowDisk,
                 format!("has a slow disk: a flush takes {} ms", status.flush_us / 1_000),
             );
+        }
+        if status.encryption_lost {
+            let message = "is NOT ENCRYPTED, although it was before: replace it and start it with its key, or confirm with \
+                           `tercet serve --unencrypted`";
+            add(WeaknessKind::EncryptionLost, message.to_owned());
         }
         let archives = status.groups.iter().flat_map(|group| &group.archive);
         let units: u64 = archives

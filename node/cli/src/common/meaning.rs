@@ -80,6 +80,10 @@ pub(crate) fn describe(command: &Command) -> String {
         Command::SetTopology { follows, .. } | Command::ReviseTopology { follows, .. } => {
             format!("set the topology that follows version {follows}")
         }
+        Command::SetEncryption { node_id, expected: true } => format!("node {node_id} is encrypted"),
+        Command::SetEncryption { node_id, expected: false } => {
+            format!("node {node_id} is unencrypted on purpose")
+        }
         Command::RegisterNode { node_id, registered } => {
             let Registered { incarnation, start, .. } = registered;
             format!("register node {node_id} with incarnation {incarnation}, start {start}")

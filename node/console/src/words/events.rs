@@ -44,6 +44,7 @@ const KINDS: &[(&str, Tone, &str, &str)] = &[
     ("disk_has_room", Good, "Disk has room", "磁盘空间恢复"),
     ("disk_stalled", Bad, "Disk stalled", "磁盘停滞"),
     ("disk_moves", Good, "Disk moves again", "磁盘恢复写入"),
+    ("encryption_lost", Bad, "No longer encrypted", "节点不再加密"),
     ("directory_copied", Bad, "Node runs twice", "节点重复运行"),
     ("went_back", Bad, "Data directory put back", "数据目录回退"),
     ("follower_went_back", Bad, "Follower lost entries", "从节点日志回退"),

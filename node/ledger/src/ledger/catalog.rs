@@ -1,5 +1,5 @@
 //! What only group 0 stores: the cluster's id, topology and level, the group of each journal, and the data directory that each node
-//! id is bound to, with that directory's last start.
+//! id is bound to, with that directory's last start. It also remembers which nodes are encrypted, even while their ids are unbound.
 //!
 //! Invariants: the first cluster id, the first mapping of a name and the first incarnation of a node win; the first two never
 //! change, and a node id must be unbound before it gets another incarnation; the level never decreases; a topology change is
@@ -19,7 +19,8 @@ use super::operations::Operations;
 use super::policies::Policies;
 use super::rebirth::Rebirth;
 use super::store::{
-    self, KeyIndex, LedgerError, Pair, TAG_ACCESS, TAG_CLUSTER, TAG_EPOCH, TAG_NAME, TAG_NODE, TAG_REBIRTH,
+    self, KeyIndex, LedgerError, Pair, TAG_ACCESS, TAG_CLUSTER, TAG_ENCRYPTED, TAG_EPOCH, TAG_NAME, TAG_NODE,
+    TAG_REBIRTH,
 };
 use crate::epoch::Record;
 use crate::level;
@@ -92,6 +93,8 @@ pub(super) struct Catalog {
     /// The number of journals in each group.
     used: BTreeMap<u32, u64>,
     pub(super) nodes: BTreeMap<u64, Registered>,
+    /// The nodes whose data directories are expected to be encrypted.
+    pub(super) encrypted: BTreeSet<u64>,
     /// Sorted by number. Every group has them.
     pub(super) epochs: BTreeMap<u64, OpenedEpoch>,
     /// The log index of the newest rebirth. Every group has it.
@@ -131,6 +134,9 @@ impl Catalog {
         for (key, _) in nodes.chain(epochs).chain([access_pair(group, &std::mem::take(&mut self.access))]) {
             self.changed.remove(&key);
             self.removed.push(key);
+        }
+        while let Some(&node_id) = self.encrypted.first() {
+            self.set_encryption(group, node_id, false);
         }
         self.reborn_at = Some(index);
         self.changed.extend([rebirth_pair(group, index)]);
@@ -292,6 +298,22 @@ impl Catalog {
         (asked.incarnation, is_new)
     }
 
+    /// Records whether a node is expected to be encrypted. The index has no row while none is.
+    pub(super) fn set_encryption(&mut self, group: u32, node_id: u64, expected: bool) {
+        if expected {
+            self.encrypted.insert(node_id);
+        } else {
+            self.encrypted.remove(&node_id);
+        }
+        let (key, value) = encrypted_pair(group, &self.encrypted);
+        if self.encrypted.is_empty() {
+            self.changed.remove(&key);
+            self.removed.push(key);
+        } else {
+            self.changed.insert(key, value);
+        }
+    }
+
     /// Begins an epoch and returns the number of the group's current epoch. A former epoch changes nothing.
     pub(super) fn open_epoch(&mut self, group: u32, index: u64, record: Record, policies: Policies) -> u64 {
         let (asked, known) = (record.number(), self.epochs.keys().next_back().copied());
@@ -340,7 +362,8 @@ impl Catalog {
         let epochs = self.epochs.iter().map(move |(number, opened)| epoch_pair(group, *number, opened));
         let access = (self.access.version > 0).then(|| access_pair(group, &self.access));
         let reborn = self.reborn_at.map(|index| rebirth_pair(group, index));
-        cluster.chain(access).chain(names).chain(nodes).chain(epochs).chain(reborn)
+        let encrypted = (!self.encrypted.is_empty()).then(|| encrypted_pair(group, &self.encrypted));
+        cluster.chain(access).chain(names).chain(nodes).chain(epochs).chain(reborn).chain(encrypted)
     }
 
     pub(super) fn restore(group: u32, index: &dyn KeyIndex) -> Result<Self, LedgerError> {
@@ -350,6 +373,10 @@ impl Catalog {
         }
         if let Some(value) = index.get(&store::prefix(group, TAG_ACCESS))? {
             catalog.access = AccessText::decode(&value).map_err(|_| LedgerError::Corrupt("access table"))?;
+        }
+        if let Some(value) = index.get(&store::prefix(group, TAG_ENCRYPTED))? {
+            let (ids, []) = value.as_chunks() else { return Err(LedgerError::Corrupt("encrypted nodes")) };
+            catalog.encrypted = ids.iter().copied().map(u64::from_le_bytes).collect();
         }
         each(group, TAG_NAME, index, &mut |name, value| {
             let name = std::str::from_utf8(name).map_err(|_| LedgerError::Corrupt("journal map"))?;
@@ -448,6 +475,10 @@ fn node_pair(group: u32, node_id: u64, registered: Registered) -> Pair {
     let mut value = Vec::new();
     registered.put(&mut value);
     ([store::prefix(group, TAG_NODE).as_slice(), &node_id.to_be_bytes()].concat(), value)
+}
+
+fn encrypted_pair(group: u32, nodes: &BTreeSet<u64>) -> Pair {
+    (store::prefix(group, TAG_ENCRYPTED), nodes.iter().flat_map(|id| id.to_le_bytes()).collect())
 }
 
 fn decode(value: &[u8]) -> Result<Cluster, LedgerError> {

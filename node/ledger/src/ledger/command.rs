@@ -22,6 +22,7 @@
 //! set topology    version u64 that it is to follow, topology
 //! revise topology as set topology
 //! register node   node_id u64, incarnation u64, start u64, nonce u64, level u16
+//! set encryption  kind 27: node_id u64, expected u8
 //! raise level     level u16, nodes outside u16 count, each: id u64
 //! adopt journal   name text8, group u32
 //! open epoch      takeover record (epoch/record.rs)
@@ -99,6 +100,7 @@ const KIND_DEGRADED_FOR: u8 = 21;
 const KIND_CREATE_WITH_PLAIN_NAMES: u8 = 22;
 const KIND_REVISE_TOPOLOGY: u8 = 23;
 const KIND_RECORD_HISTORY: u8 = 24;
+const KIND_SET_ENCRYPTION: u8 = 27;
 
 /// Values that a leader states once for all commands of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -221,6 +223,14 @@ pub enum Command {
     /// from level 5 on the end of an old log.
     #[doc(hidden)]
     RecordHistory(Vec<u8>),
+    /// Group 0 only, level 5: records whether a node's data directories are expected to be encrypted.
+    #[doc(hidden)]
+    SetEncryption {
+        /// The node.
+        node_id: u64,
+        /// False: its operator has chosen a plain directory.
+        expected: bool,
+    },
 }
 
 /// A validated command, encoded once.
@@ -290,6 +300,13 @@ impl PreparedCommand {
                 frame(&mut bytes, KIND_REGISTER_NODE, |out| {
                     out.extend_from_slice(&node_id.to_le_bytes());
                     registered.put(out);
+                })?;
+                None
+            }
+            Command::SetEncryption { node_id, expected } => {
+                frame(&mut bytes, KIND_SET_ENCRYPTION, |out| {
+                    out.extend_from_slice(&node_id.to_le_bytes());
+                    out.push(u8::from(*expected));
                 })?;
                 None
             }

@@ -34,6 +34,7 @@
 //! X  -                                             access table: version u64, text16             (group 0)
 //! N  journal name                                  group u32                                    (group 0)
 //! R  node id u64                                   incarnation, start, nonce u64, level u16     (group 0)
+//! e  -                                             the encrypted nodes, each: id u64            (group 0)
 //! E  epoch's number u64                            log index u64, policies u32 length and value, takeover record (epoch/record.rs)
 //! I  -                                             log index u64 of the newest rebirth (rebirth.rs); none: never restored
 //! Q  log index u64                                 an abandoned history (abandoned.rs)          (group 0)
@@ -69,6 +70,7 @@ pub(super) const TAG_CLUSTER: u8 = b'C';
 pub(super) const TAG_ACCESS: u8 = b'X';
 pub(super) const TAG_NAME: u8 = b'N';
 pub(super) const TAG_NODE: u8 = b'R';
+pub(super) const TAG_ENCRYPTED: u8 = b'e';
 pub(super) const TAG_EPOCH: u8 = b'E';
 pub(super) const TAG_REBIRTH: u8 = b'I';
 pub(super) const TAG_ABANDONED: u8 = b'Q';

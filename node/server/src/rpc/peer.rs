@@ -27,6 +27,7 @@ use self::parcels::Forwarded;
 use super::bodies::Visitor;
 use super::{approve, guard, refuse};
 use crate::controller::alone::{self, advice};
+use crate::controller::encryption_alarm;
 use crate::epoch::{Record, Relation};
 use crate::identity::judge_term;
 use crate::identity::processes::Process;
@@ -364,6 +365,8 @@ impl PeerService {
             last_index: this.node.log().state(0).last.map_or(0, |last| last.index),
             belongs: this.belongs(from),
             recovering: !is_copied,
+            wants_encryption: encryption_alarm::wanted(&this.node),
+            expects_encryption: is_copied && encryption_alarm::recorded(&this.node, from).expected,
             speaks: crate::level::SPOKEN.into(),
             ..Default::default()
         };

@@ -30,6 +30,9 @@ pub struct StartOptions {
     /// Whether the access table decides who sees a journal's metrics.
     #[doc(hidden)]
     pub restrict_metrics: bool,
+    /// Whether a plain data directory is intended, even if the node was encrypted before.
+    #[doc(hidden)]
+    pub unencrypted: bool,
 }
 
 impl StartOptions {
@@ -50,6 +53,7 @@ impl Default for StartOptions {
             keep_local_days: Self::KEEP_LOCAL_DAYS,
             calendar: None,
             restrict_metrics: false,
+            unencrypted: false,
         }
     }
 }

@@ -20,8 +20,8 @@ use super::{
     Clause, Command, HAS_CLAUSES, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
     KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH,
     KIND_RAISE_LEVEL, KIND_REBIRTH, KIND_RECORD_HISTORY, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY,
-    KIND_SET_ACCESS, KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME,
-    KIND_SET_TOPOLOGY, NET_LIMITS, PROPOSAL_VERSION, PreparedCommand, ProposalHeader,
+    KIND_SET_ACCESS, KIND_SET_ENCRYPTION, KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE,
+    KIND_SET_REGIME, KIND_SET_TOPOLOGY, NET_LIMITS, PROPOSAL_VERSION, PreparedCommand, ProposalHeader,
 };
 use crate::epoch::Record;
 use crate::placement::Cost;
@@ -180,6 +180,15 @@ impl<'a> CommandView<'a> {
             KIND_REGISTER_NODE => {
                 let node_id = reader.u64("node id")?;
                 Command::RegisterNode { node_id, registered: Registered::read(&mut reader)? }
+            }
+            KIND_SET_ENCRYPTION => {
+                let node_id = reader.u64("node id")?;
+                let expected = match reader.u8("expected")? {
+                    0 => false,
+                    1 => true,
+                    _ => return Err(CanonicalError::Invalid { what: "encryption" }),
+                };
+                Command::SetEncryption { node_id, expected }
             }
             KIND_RAISE_LEVEL => {
                 let (level, count) = (reader.u16("level")?, reader.u16("nodes")?);

@@ -126,6 +126,26 @@ fn a_rebirth_has_the_bytes_that_the_wire_format_states() {
 }
 
 #[test]
+fn encryption_is_expected_until_an_operator_or_a_restore_ends_it() {
+    let set = |node_id, expected| Command::SetEncryption { node_id, expected };
+    let mut replica = original(0);
+    for (command, expected) in [
+        (set(1, true), [true, false]),
+        (set(2, true), [true, true]),
+        (register(1, 0), [true, true]),
+        (register(1, 77), [true, true]),
+        (Command::OpenEpoch(Box::new(takeover(takeover(Epoch::FIRST).epoch()))), [true, true]),
+        (set(1, false), [false, true]),
+        (rebirth(None, &[]), [false, false]),
+    ] {
+        replica.command(&command);
+        replica.checkpoint();
+        replica.restart();
+        assert_eq!([1, 2].map(|node| replica.ledger.expects_encryption(node)), expected, "{command:?}");
+    }
+}
+
+#[test]
 fn an_abandoned_history_outlasts_takeovers_restores_and_restarts_until_it_is_closed() {
     use prost::Message as _;
     use tercet_proto::v1::abandoned_history::{Restore, State};

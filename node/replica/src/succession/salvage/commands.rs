@@ -46,8 +46,8 @@ pub fn remedy(command: &Command) -> Remedy<'_> {
         Command::MapJournal { .. } | Command::AdoptJournal { .. } => Remedy::Obsolete,
         // No takeover or restore can go on from before the beginning of its cluster.
         Command::FormCluster { .. } | Command::Rebirth(_) => Remedy::Obsolete,
-        // A node registers at each start.
-        Command::RegisterNode { .. } => Remedy::Obsolete,
+        // A node registers at each start, and tells each new leader whether it is encrypted.
+        Command::RegisterNode { .. } | Command::SetEncryption { .. } => Remedy::Obsolete,
         // That epoch is over. Its logs belong to the abandoned history, and are salvaged with it.
         Command::OpenEpoch(_) | Command::CloseAlone { .. } => Remedy::Obsolete,
         // Leaders choose the regime by the policy and by whom they reach now.
