@@ -296,7 +296,7 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> R
     tokio::select! {
         biased;
         () = faults::drive_with(cluster, plan, &in_force) => {}
-        why = progress::watch(&prober, || in_force.calm_since(), || receipts(&clients)) => return Err(why),
+        why = progress::watch(&prober, &in_force, || receipts(&clients)) => return Err(why),
     }
     // Data that a replica has lost may exist only on the others, so all of them help before some are cut off again.
     if !cluster.is_whole() {

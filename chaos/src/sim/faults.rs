@@ -22,6 +22,8 @@ pub(super) struct InForce {
     faults: Mutex<BTreeMap<u64, (Fault, Vec<u64>)>>,
     /// When a fault last began or ended.
     changed: Mutex<Option<Instant>>,
+    /// See [`InForce::last_return`].
+    returned: Mutex<Option<Instant>>,
 }
 
 impl InForce {
@@ -31,10 +33,15 @@ impl InForce {
 
     /// Notes that a fault begins, or (none) that it ends.
     fn set(&self, number: u64, fault: Option<(Fault, Vec<u64>)>) {
-        match fault {
+        let is_transfer = fault.as_ref().is_some_and(|(fault, _)| fault.kind == FaultKind::Transfer);
+        let ended = match fault {
             Some(fault) => self.faults().insert(number, fault),
             None => self.faults().remove(&number),
         };
+        let harmless = [FaultKind::Skew, FaultKind::Checkpoint, FaultKind::Transfer];
+        if is_transfer || ended.is_some_and(|(fault, _)| !harmless.contains(&fault.kind)) {
+            *self.returned.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
         *self.changed.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
@@ -45,6 +52,11 @@ impl InForce {
         let excuses = [DiskFull, Flap, Lossy, AddMember, PromoteMember, RemoveMember, ReplaceMember];
         let is_excused = self.faults().values().any(|(fault, _)| excuses.contains(&fault.kind));
         self.changed.lock().unwrap_or_else(PoisonError::into_inner).filter(|_| !is_excused)
+    }
+
+    /// When a node, disk or link last came back from a fault, or a transfer of leadership began.
+    pub(super) fn last_return(&self) -> Option<Instant> {
+        *self.returned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The largest `amount` among the faults with the effect of `kind` that `covers` accepts. `None` if there is no such fault.

@@ -17,6 +17,7 @@ mod stream;
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ const ONCE: [&str; 2] = ["client's request", "forwarded request"];
 const UNARY_BYTES: usize = 200;
 /// How many of 1,000 messages are late because of a retransmission.
 const LATE: u32 = 4;
+/// The delay of such a message.
+const LATE_MS: Range<u64> = 40..300;
 
 /// A running group of a node, as the network reaches it.
 #[derive(Clone)]
@@ -76,6 +79,8 @@ struct Link {
     lossy: u32,
     /// When the bytes that were sent so far will have left.
     busy_until: Option<Instant>,
+    /// When its last random retransmission or reset ends.
+    glitch: Option<Instant>,
 }
 
 struct State {
@@ -86,12 +91,34 @@ struct State {
     doors: BTreeMap<u64, Door>,
     /// Nodes of different epochs refuse each other's greetings, as after a change of authorities.
     distrust: bool,
+    /// No message is late and no stream is reset at random.
+    is_steady: bool,
     /// The node that gets no records and no files from the others.
     withheld: Option<u64>,
     /// The bandwidth of each link between the sites. None: unlimited.
     remote_bytes_per_s: Option<u64>,
     /// The queue of large appends at each node's port for clients.
     turns: BTreeMap<u64, Arc<Turns>>,
+}
+
+impl State {
+    /// Notes a glitch of this duration on a link. False: the network is steady, so it does not happen.
+    fn glitch(&mut self, from: u64, to: u64, lasts: Duration) -> bool {
+        if !self.is_steady {
+            let link = self.links.entry((from, to)).or_default();
+            link.glitch = link.glitch.max(Some(Instant::now() + lasts));
+        }
+        !self.is_steady
+    }
+}
+
+/// Keeps the network free of random glitches until it is dropped.
+pub(super) struct Steady<'n>(&'n Net);
+
+impl Drop for Steady<'_> {
+    fn drop(&mut self) {
+        self.0.state().is_steady = false;
+    }
 }
 
 /// The network. Clones of the handle share it.
@@ -116,6 +143,7 @@ impl Net {
             targets: BTreeMap::new(),
             doors: BTreeMap::new(),
             distrust: false,
+            is_steady: false,
             withheld: None,
             remote_bytes_per_s: None,
             turns: BTreeMap::new(),
@@ -195,6 +223,19 @@ impl Net {
         both.all(|link| link.cuts == 0 && link.lossy == 0 && link.slow.is_zero())
     }
 
+    /// Suspends the random retransmissions and resets. The faults of a plan stay in force.
+    pub(super) fn steady(&self) -> Steady<'_> {
+        self.state().is_steady = true;
+        Steady(self)
+    }
+
+    /// The end of the last random retransmission or reset between these nodes.
+    pub(super) fn last_glitch(&self, nodes: &[u64]) -> Option<Instant> {
+        let state = self.state();
+        let between = state.links.iter().filter(|((from, to), _)| nodes.contains(from) && nodes.contains(to));
+        between.filter_map(|(_, link)| link.glitch).max()
+    }
+
     /// Queues a message of this size at a link. Returns how long it takes until the message has left.
     fn transmit(&self, from: u64, to: u64, bytes: usize) -> Duration {
         let is_remote = |node| self.0.zone_of.get(&node).is_some_and(|zone| zone == "c");
@@ -255,7 +296,7 @@ impl Net {
         self.state().links.entry((from, to)).or_default().lossy = per_mille;
     }
 
-    fn is_cut(&self, from: u64, to: u64) -> bool {
+    pub(super) fn is_cut(&self, from: u64, to: u64) -> bool {
         self.state().links.get(&(from, to)).is_some_and(|link| link.cuts > 0)
     }
 
@@ -271,12 +312,14 @@ impl Net {
         let slow = state.links.get(&(from, to)).map_or(Duration::ZERO, |link| link.slow);
         let rng = &mut state.rng;
         let jitter_ms = match rng.random_range(0..1_000_u32) {
-            0..LATE => rng.random_range(40..300),
+            0..LATE => rng.random_range(LATE_MS),
             LATE..700 => rng.random_range(0..2),
             _ => rng.random_range(1..4),
         };
         let slow = if slow.is_zero() { slow } else { slow.mul_f64(rng.random_range(0.5..1.5)) };
-        Duration::from_millis(base_ms + jitter_ms) + slow
+        let jitter = Duration::from_millis(jitter_ms);
+        let is_suppressed = LATE_MS.contains(&jitter_ms) && !state.glitch(from, to, jitter);
+        Duration::from_millis(base_ms) + slow + if is_suppressed { Duration::ZERO } else { jitter }
     }
 
     fn draw(&self, of_thousand: u32) -> bool {

@@ -245,6 +245,11 @@ impl SimNode {
         self.state().slow
     }
 
+    /// Whether its tasks are held.
+    pub(super) fn is_paused(&self) -> bool {
+        self.state().is_paused
+    }
+
     /// Whether it runs, with all its data, on a disk that works.
     pub(super) fn is_sound(&self) -> bool {
         let is_paused = self.state().is_paused;

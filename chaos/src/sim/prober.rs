@@ -25,12 +25,6 @@ const PAUSE: Duration = Duration::from_millis(150);
 /// Longer than a node works on any request here.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The time in which payments have to go on after a loss, if the slowest flush takes `flush`.
-pub(super) fn failover_bound(flush: Duration) -> Duration {
-    // The simulated network delays some messages by 300 ms, and resets some streams, which a real one does not on a good day.
-    Duration::from_secs(2) + flush * 30
-}
-
 pub(super) struct Prober {
     pub(super) cluster: Arc<Cluster>,
     keys: AtomicU64,

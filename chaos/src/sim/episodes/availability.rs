@@ -12,12 +12,12 @@ use tercet_ledger::placement::Class;
 use tercet_proto::topology::GeoRegime;
 use tercet_proto::v1;
 use tercet_proto::views::NodeView;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{AMPLE, kill, leader, slow_down, voters_but, zone};
 use crate::sim::cluster::{Cluster, Unmet};
-use crate::sim::prober::{Prober, failover_bound};
-use crate::sim::progress::can_place;
+use crate::sim::prober::Prober;
+use crate::sim::progress::{can_place, demand};
 use crate::sim::variation::Variation;
 
 const FLUSHES_MS: [u64; 4] = [20, 60, 100, 500];
@@ -26,7 +26,12 @@ fn draw_flush(rng: &mut SmallRng) -> Duration {
     Duration::from_millis(*FLUSHES_MS.choose(rng).unwrap_or(&0))
 }
 
-/// Payments go on within a bound that follows from the flushes, whether one disk is slow or all are.
+/// Time limit of a failover in an episode, glitches of the network included. The load is light, so no time is allowed for catching up.
+fn episode_limit(flush: Duration) -> Duration {
+    Duration::from_secs(2) + flush * 30
+}
+
+/// Payments go on within the bound of G5, whether one disk is slow or all are.
 pub(super) async fn slow_failover(prober: &Prober, rng: &mut SmallRng) -> Result<(), Unmet> {
     let cluster = &*prober.cluster;
     let (voters, flush) = (cluster.first_voters(), draw_flush(rng));
@@ -41,11 +46,9 @@ pub(super) async fn slow_failover(prober: &Prober, rng: &mut SmallRng) -> Result
         _ => zone(cluster, if rng.random() { "b" } else { "c" }),
     };
     kill(cluster, &lost);
-    let began = Instant::now();
-    let paid = prober.pay_everywhere(&voters_but(cluster, &lost), failover_bound(flush)).await;
-    cluster
-        .trace()
-        .event(format_args!("payments go on after {:?}, with flushes of {flush:?}", began.elapsed()));
+    let limit = episode_limit(flush);
+    let paid = timeout(limit, demand(prober, &voters_but(cluster, &lost), None)).await;
+    let paid = paid.unwrap_or_else(|_| Err(format!("no payment is acknowledged in {limit:?}")));
     paid.map_err(|why| {
         format!("progress: with flushes of {flush:?} on {slow:?}, and without {lost:?}: {why}")
     })
@@ -135,7 +138,7 @@ pub(super) async fn forecast(prober: &Prober, rng: &mut SmallRng) -> Result<(), 
         let lost: Vec<u64> = lost.iter().copied().collect();
         kill(cluster, &lost);
         let paid = prober
-            .pay_everywhere(&voters_but(cluster, &[dead, lost.clone()].concat()), failover_bound(flush) * 2)
+            .pay_everywhere(&voters_but(cluster, &[dead, lost.clone()].concat()), episode_limit(flush) * 2)
             .await;
         paid.map_err(|why| format!("forecast: {story}, health says that {lost:?} can be spared, but {why}"))?;
     }

@@ -152,7 +152,7 @@ async fn pipe<T: Named>(
 
 /// Waits until the link can carry the message; false: the stream is reset.
 async fn passes(net: &Net, from: u64, to: u64) -> bool {
-    if net.draw(RESET) {
+    if net.draw(RESET) && net.state().glitch(from, to, Duration::ZERO) {
         return false;
     }
     if !net.is_cut(from, to) {
