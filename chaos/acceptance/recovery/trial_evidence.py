@@ -132,16 +132,54 @@ def denied_key(clerk):
     cluster.secure()
     begin(clerk)
     table = clerk.dir / "access.toml"
-    roles = grant("svc/trial", "clearing-operator", "operator", "security-admin", journals=["*"]) + grant("svc/thief", "writer", journals=["*"])
-    table.write_text(roles + ALONE)
-    clerk.ask("access", "apply", table)
+    admin = ["--certs", cluster.pki.client("human/security")]
+    roles = grant("svc/trial", "clearing-operator", "operator", journals=["*"]) + grant("human/security", "security-admin")
+
+    def deny(*names):
+        table.write_text(roles + "".join(f'[[denied]]\nwho = "svc/{name}"\n' for name in names) + ALONE)
+        clerk.ask("access", "apply", table, *admin)
+
+    deny()
     clerk.cut_off_remote()
-    table.write_text(roles + '[[denied]]\nwho = "svc/thief"\n' + ALONE)
-    clerk.ask("access", "apply", table)
+    deny("thief")
     clerk.lose_the_city()
+    deny("other")
     assert "NO LONGER DENIED: svc/thief" in clerk.ask("salvage", "salvage", "--book", code=6).stderr
+    assert list(clerk.undecided().values()) == [""], "the lost table would lift a newer denial"
+    deny()
+    clerk.salvage("--book")
+    (command,) = clerk.undecided().values()
+    clerk.ask(*command.split()[1:], *admin)
+    clerk.salvage("--book", code=0)
     assert_finishes(clerk, 0, is_proven=True)
-    assert "[[denied]]" in clerk.ask("access", "show").stdout
+    assert "svc/thief" in clerk.ask("access", "show").stdout
+
+
+def way_back(clerk):
+    """Fenced nodes that take over themselves carry their logs on, so their ends need no salvage."""
+    cluster = clerk.cluster
+    begin(clerk)
+    clerk.cut_off_remote()
+    pay(clerk, "first")
+    cluster.kill(*CITY)
+    cluster["c1"].start().wait_status()
+    clerk.follow("rejoin")
+    pay(clerk, "second", at="c1")
+    cluster.kill("c1")
+    assert_finishes(clerk, 20, is_proven=True)
+
+
+def machines_from_snapshots(clerk):
+    """One disk shows that the others have gone back. Leaving it out of the next salvage proves nothing."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    snapshots = snapshot(clerk, "snapshots", "a2", "b1", "b2")
+    pay(clerk, "lost")
+    put_back(clerk, snapshots, "a2", "b1", "b2")
+    clerk.lose_the_city()
+    clerk.salvage("--book")
+    clerk.ask("salvage", *(dir for dir in clerk.dir.glob("salvage/*/*") if dir.name != "a1.epoch-1"), "--book", code=6)
+    assert_finishes(clerk, 10, is_proven=False)
 
 
 def earlier_release(clerk):
@@ -158,7 +196,8 @@ def earlier_release(clerk):
     assert_finishes(clerk, 10, is_proven=True)
 
 
-STORIES = {story.__name__: story for story in (copies, late_disk, city_runs_again, survivor_from_copy, leader_survives, denied_key, earlier_release)}
+PLAYED = (copies, late_disk, city_runs_again, survivor_from_copy, leader_survives, denied_key, way_back, machines_from_snapshots, earlier_release)
+STORIES = {story.__name__: story for story in PLAYED}
 
 
 @cases(*STORIES, long=list(STORIES)[1:], flag="--only")

@@ -47,9 +47,10 @@ def trial(dir):
 
         clerk.salvage("--book")
         assert clerk.undecided() == {"settled:p": "--accept", "delivered:p": "--accept"}
-        assert [journal.paid() for journal in journals] == [0, 0, 0]
+        # The survivor was restarted, so nothing shows that the third payment has no receipt.
+        assert [journal.paid() for journal in journals] == [0, 0, 500]
         clerk.salvage("--book", "--accept", "settled:p", "--accept", "delivered:p")
         settled.tercet("settle", "prepare", 1, "--out", "again")
         clerk.salvage("--book", code=0)
         assert settled.instructed("again") == settled.instructed("rtgs")
-        assert [journal.paid() for journal in journals] == [500, 500, 0]
+        assert [journal.paid() for journal in journals] == [500, 500, 500]

@@ -74,7 +74,7 @@ def faults_pass(bank, entries):
 
 
 def the_only_copy_is_lost(bank, expected):
-    """No hole is made, so the object can be put back."""
+    """Putting the object back restores every record."""
     largest = max(bank.bucket.root.glob("ledger/*/units/*/*"), key=lambda path: path.stat().st_size)
     # All at once, or a node would be repaired from another's cache.
     bank.kill(*bank)

@@ -202,7 +202,7 @@ pub(super) async fn watch(prober: &Prober, faults: &InForce, receipts: impl Fn()
     let cluster = &*prober.cluster;
     let situation = || (faults.calm_since(), working_set(cluster).unwrap_or_default());
     let mut known = situation();
-    let mut returned = None;
+    let mut returned: Option<Instant> = None;
     loop {
         let changed = async {
             while situation() == known {

@@ -177,6 +177,15 @@ impl Abandoned {
         others.chain(Some(&self.record).filter(|_| epoch == self.base))
     }
 
+    /// Whether this is the end of a fenced node that has then taken over with that log.
+    pub(crate) fn has_carried_on(&self, end: &v1::OldEnd) -> bool {
+        let Record { follows, survivors, groups, .. } = &self.record;
+        end.in_epoch() == self.base
+            && *follows != self.base
+            && survivors.iter().any(|survivor| survivor.node == end.node_id)
+            && (0..).zip(groups).all(|(group, start)| end.point(group) <= start.last)
+    }
+
     /// Whether the last salvage has read a source of this name, or has tried to.
     pub fn has_read_by_name(&self, name: &str) -> bool {
         self.report().sources.iter().any(|read| read.trim_end_matches(UNREADABLE) == name)

@@ -54,7 +54,7 @@ use self::present::{Listed, Present};
 pub use self::repeat::Repeat;
 use self::sources::{Branch, by_branch, left_out, takeovers};
 pub use self::sources::{Directory, Gap, Origin, Replayed, Resumed, Source, Sources};
-use crate::abandoned::{Abandoned, AtHand};
+use crate::abandoned::{Abandoned, AtHand, BACKUP};
 use crate::control::Control;
 use crate::error::Error;
 
@@ -81,9 +81,11 @@ impl<'a> Salvage<'a> {
             Scope::Only(_) => false,
             Scope::Through(newest) => history.is_tracked && *owner <= newest,
         };
-        // A directory under a known name may be a better copy.
+        // A directory under a known name may be a better copy, and a backup that ends early may hold another branch.
+        let may_differ =
+            end.node_id != 0 || history.report().evidence.is_some() && !history.has_read_by_name(BACKUP);
         let is_unchecked =
-            self.order.book && end.node_id != 0 && history.was_booked() && !is_salvaged(&history.stored, end);
+            self.order.book && may_differ && history.was_booked() && !is_salvaged(&history.stored, end);
         if is_in_scope && (is_unchecked || history.has_not_seen(end)) {
             self.chosen.insert(*owner);
         }
@@ -137,6 +139,7 @@ impl<'a> Salvage<'a> {
         let places: Vec<Voter> = nodes.map(|node| Voter::new(node.id, node.zone, node.site)).collect();
         let listed = Listed::new();
         let present = Present::read(self.client, &listed).await?;
+        let sees_all = self.client.access().await.is_ok_and(|table| table.toml.is_empty());
         loop {
             let mut replayed = self
                 .branches
@@ -147,7 +150,7 @@ impl<'a> Salvage<'a> {
             for (at, branch) in replayed.iter().enumerate().filter(|_| !Mutant::ForkDismissed.is_planted()) {
                 for group in &branch.groups {
                     partings.extend(
-                        parting::early_parting(&present, group)
+                        parting::early_parting(&present, group, sees_all || branch.source.has_resumed)
                             .await?
                             .map(|index| (at, group.group(), index)),
                     );

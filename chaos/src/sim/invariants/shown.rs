@@ -21,6 +21,8 @@ pub(super) struct Shown {
     degraded: Option<Instant>,
     /// The last entry that became `city` in such a time. It stays shown, wherever it is.
     as_city_up_to: u64,
+    /// By class and term, the last entry that was placed when a node showed it. A slow node may show it after the group has ceased to be alone.
+    placed: BTreeMap<(Class, u64), u64>,
 }
 
 impl Shown {
@@ -53,7 +55,9 @@ impl Shown {
             let Some(point) = point_of(index).filter(|_| index > before) else { continue };
             let on = holders(point, disks, electorates.began());
             let is_placed = |class| electorates.is_placed(class, &on, electorates.began());
-            if is_placed(class) {
+            let placed = self.placed.entry((class, point.term)).or_default();
+            if index <= *placed || is_placed(class) {
+                *placed = index.max(*placed);
                 continue;
             }
             if as_city {

@@ -1,10 +1,12 @@
 //! The operator asks the guide, and does what it says, until it says that the recovery is finished. The oracle judges each such verdict.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use rand::Rng;
+use tercet_ledger::epoch::Standing;
 use tercet_ledger::ledger::{Command, Registered};
 use tercet_proto::v1;
 use tercet_proto::views::NodeView;
@@ -157,6 +159,7 @@ impl Recovery<'_> {
         let node = self.node(id)?;
         let over = Instant::now() + MEMBERS;
         node.kill(PowerLoss::LosesAll);
+        self.wait_for_one_epoch(over).await?;
         members::change(self.cluster, MemberChange::Remove(id), over, true)
             .await
             .map_err(blocked("removing a node"))?;
@@ -172,7 +175,24 @@ impl Recovery<'_> {
             }
         }
         self.cluster.start_node(id).await;
-        Ok(())
+        self.wait_for_one_epoch(over).await
+    }
+
+    /// Waits until all running nodes are fenced or in the same epoch. The admission of the server, which keeps an empty node from
+    /// following an old leader, is not simulated.
+    async fn wait_for_one_epoch(&self, over: Instant) -> Result<(), Unmet> {
+        while Instant::now() < over {
+            let views = self.connect().views().await.map_err(blocked("the status"))?;
+            let members = views
+                .iter()
+                .flat_map(|view| &view.status)
+                .filter(|status| status.standing != Standing::Fenced.as_str());
+            if members.map(|status| status.epoch).collect::<BTreeSet<_>>().len() <= 1 {
+                return Ok(());
+            }
+            sleep(PAUSE / 10).await;
+        }
+        Err("liveness: an old node is not fenced".into())
     }
 
     pub(super) async fn let_vote(&self, nodes: &[u64]) -> Result<(), Unmet> {

@@ -75,13 +75,16 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    /// Salvages once, whatever comes of it.
+    /// Salvages once while the remote site is cut off. That stops at the first entry of class `geo`.
     pub(super) async fn begin_salvage(&mut self) -> Result<(), Unmet> {
         let all = self.histories().await?;
         for history in &all {
             self.gather(&all, history);
         }
-        self.salvage(Order::default()).await.map(drop)
+        match self.salvage(Order::default()).await {
+            Err(why) if !why.contains("class geo") => Err(why),
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether there was anything to copy.

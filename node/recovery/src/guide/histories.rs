@@ -7,7 +7,7 @@ use tercet_ledger::old_ends::End as _;
 use tercet_proto::v1::OldEnd;
 use tercet_proto::v1::abandoned_history::State;
 
-use crate::abandoned::{Abandoned, AtHand, BACKUP, source_name};
+use crate::abandoned::{Abandoned, AtHand, BACKUP, UNREADABLE, source_name};
 
 pub enum Next<'a> {
     /// There are sources to read.
@@ -32,7 +32,9 @@ fn has_work(all: &[Abandoned], owner: usize, at_hand: &[AtHand], has_backup: boo
     let report = history.report();
     let mut own = at_hand.iter().filter(|source| source.owner == owner);
     let has_unread = own.any(|source| {
-        history.has_not_seen(&source.end) || !history.has_read_by_name(&source_name(&source.end))
+        let name = source_name(&source.end);
+        let was_unreadable = report.sources.contains(&format!("{name}{UNREADABLE}"));
+        !history.has_read_by_name(&name) || history.has_not_seen(&source.end) && !was_unreadable
     });
     let is_useful =
         |source: &AtHand| source.owner == owner || source.owner < owner && all[source.owner].was_booked();

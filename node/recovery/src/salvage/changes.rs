@@ -114,19 +114,26 @@ impl Change<'_> {
 }
 
 fn compare_access(lost: &str, present: &str) -> Option<Difference> {
-    let denied = match (Table::read(lost), Table::read(present)) {
+    let denied_only_by =
+        |one: &Table, other: &Table| some_of(one.denied_beyond(other).into_iter().map(str::to_owned));
+    let [lifted, newer] = match (Table::read(lost), Table::read(present)) {
         (Ok(lost), Ok(present)) if lost == present => return None,
-        (Ok(lost), Ok(present)) => some_of(lost.denied_beyond(&present).into_iter().map(str::to_owned)),
-        _ => String::new(),
+        (Ok(lost), Ok(present)) => [denied_only_by(&lost, &present), denied_only_by(&present, &lost)],
+        _ => Default::default(),
     };
-    let denied =
-        if denied.is_empty() { denied } else { format!(", so these are NO LONGER DENIED: {denied}") };
+    let lifted =
+        if lifted.is_empty() { lifted } else { format!(", so these are NO LONGER DENIED: {lifted}") };
     let file = access_file(lost);
-    Some(Difference {
-        why: format!(
-            "a change of the access table is lost{denied}. A security-admin should compare {file} with `tercet access show`, and apply it"
-        ),
-        command: format!("tercet access apply {file}"),
+    let why = format!(
+        "a change of the access table is lost{lifted}. A security-admin should compare {file} with `tercet access show`"
+    );
+    Some(if newer.is_empty() {
+        Difference { why: format!("{why}, and apply it"), command: format!("tercet access apply {file}") }
+    } else {
+        let why = format!(
+            "{why}, and merge the two, because that file does not deny {newer}. Then leave this change out"
+        );
+        Difference { why, command: String::new() }
     })
 }
 

@@ -17,7 +17,7 @@ use tercet_replica::succession::salvage::Evidence;
 use super::book::{Tally, book, missing};
 use super::changes::{CLUSTER, Change, lost_changes};
 use super::coverage::Coverage;
-use super::decide::{Decisions, matches, name_of, transaction_named};
+use super::decide::{Decisions, PASSED_OVER_BEFORE, matches, name_of, transaction_named};
 use super::order::Order;
 use super::output::{Event, Output};
 use super::sources::{Replayed, left_out, lost_records};
@@ -186,20 +186,17 @@ impl<'a> Run<'a> {
             self.open_again(owner, overlooked.len() as u64).await?;
         }
         let mut tally = Tally::default();
-        // Once a history is closed, the cluster may have changed its settings again.
-        if !is_closed || self.has_new_sources(owner) {
+        // Once a history is closed, the cluster may have changed its settings again. But no proof may skip the comparison.
+        let is_first_evidence = history.records_ends && history.report().evidence.is_none();
+        if !is_closed || is_first_evidence || self.has_new_sources(owner) {
             self.compare_changes(owner, &mut tally, output).await?;
         }
-        let knows_less = history.stored.state() == State::Salvaged
-            && history.report().evidence.is_none()
-            && !self.has_earlier_directories(owner);
-        self.book_entries(
-            owner,
-            knows_less && !overlooked.contains(&Evidence::Acknowledged),
-            held_back,
-            &mut tally,
-        )
-        .await?;
+        let has_no_evidence =
+            history.stored.state() == State::Salvaged && history.report().evidence.is_none();
+        let has_asked =
+            history.report().first_pending.iter().any(|pending| pending.why.contains(PASSED_OVER_BEFORE));
+        let doubts_possible = has_asked || has_no_evidence && !overlooked.contains(&Evidence::Acknowledged);
+        self.book_entries(owner, doubts_possible, held_back, &mut tally).await?;
         output.tell(Event::Booked(&tally))?;
 
         let mut report = self.report_after(owner, &tally);

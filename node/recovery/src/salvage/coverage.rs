@@ -2,7 +2,7 @@
 //!
 //! Every receipt rests on a majority of the voters. Each branch is judged twice: by what is *proven* (ends that fenced directories have
 //! reported, and survivors that have run throughout), and by what is *stated* besides. Either kind is doubted as a whole when the logs
-//! contradict it. Then only the ends at the very last record count.
+//! contradict it. Then an end counts only at the very last record, or if its directory has reported again.
 //!
 //! Invariants: a source counts only if it reaches a final end of its own node; every known end has to be reached, whatever anybody states;
 //! a doubted end never shows that an entry was not acknowledged; every epoch that any source names has to be read.
@@ -74,7 +74,8 @@ pub(super) fn judge(
 ) -> Coverage {
     let facts = Facts::gather(all, owner, order, replayed);
     let mut gaps = facts.unread_epochs(all, owner);
-    let mut reached = Vec::new();
+    let mut reached: Vec<OldEnd> =
+        facts.ends.iter().filter(|end| facts.history.has_carried_on(end)).cloned().collect();
     let mut verdicts = Vec::new();
     for branch in replayed.iter_mut().filter(|branch| branch.source.owner == owner) {
         let holes = holes(branch);
@@ -91,7 +92,7 @@ pub(super) fn judge(
     if Mutant::EndsIgnored.is_planted() {
         reached.clone_from(&facts.ends);
     }
-    let is_missed = |end: &&OldEnd| end.state() != State::Salvaged && !reached.contains(end);
+    let is_missed = |end: &&OldEnd| !reached.contains(end) && facts.is_needed(end);
     gaps.extend(facts.ends.iter().filter(is_missed).map(describe_missed));
     if gaps.is_empty() && facts.read.iter().all(|end| end.node_id == 0) {
         gaps.insert(
@@ -155,6 +156,38 @@ impl<'a> Facts<'a> {
 
     fn directories(&self) -> impl Iterator<Item = (&'a OldEnd, &'a Directory)> {
         self.branches.iter().flat_map(|branch| branch.directories())
+    }
+
+    /// Whether this run has to reach an end. Until a history is proven, even a salvaged log is needed: it may contradict the other ends.
+    fn is_needed(&self, end: &OldEnd) -> bool {
+        let earlier = self.history.report();
+        let was_proven = earlier.gaps.is_empty()
+            && earlier.evidence.as_ref().is_some_and(|evidence| evidence.statements.is_empty());
+        let sources = || {
+            self.branches
+                .iter()
+                .filter(|branch| branch.epoch == end.in_epoch())
+                .flat_map(|branch| &branch.ends)
+        };
+        // A stale copy may end with a record that its node has dropped since.
+        let is_superseded = end.basis() == Basis::Seen
+            && (0..).take(end.groups.len()).all(|group| {
+                sources()
+                    .any(|own| own.point(group) > end.point(group) || own.record(group) == end.record(group))
+            });
+        end.state() != State::Salvaged || !(was_proven || is_superseded)
+    }
+
+    /// Whether a directory has reported an end after each time that its epoch is known to have been resumed.
+    fn has_reported_again(&self, end: &OldEnd) -> bool {
+        let reports = |of: &OldEnd| {
+            self.ends
+                .iter()
+                .filter(|other| other.basis() == Basis::Fenced && other.is_of_same_directory(of))
+                .count()
+        };
+        let own = reports(end);
+        own > 1 && self.ends.iter().all(|other| other.in_epoch() != end.in_epoch() || reports(other) <= own)
     }
 
     fn is_outgrown(&self, end: &OldEnd) -> bool {
@@ -240,9 +273,14 @@ impl<'a> Facts<'a> {
         };
         let of_group = |group: &History<'_>| {
             if is_doubted {
-                let counts = |end: &&OldEnd| {
-                    end.point(group.group()) == group.last() && source.reaches(end) || is_stated_again(end)
+                let mut reached: Vec<&OldEnd> =
+                    ends.iter().copied().filter(|end| source.reaches(end)).collect();
+                reached.sort_by_key(|end| end.point(group.group()));
+                let is_plausible = !group.contradicts(&group.held_by(&reached));
+                let is_final = |end: &OldEnd| {
+                    end.point(group.group()) == group.last() || is_plausible && self.has_reported_again(end)
                 };
+                let counts = |end: &&OldEnd| reached.contains(end) && is_final(end) || is_stated_again(end);
                 return Witnesses {
                     ends: ends.iter().copied().filter(counts).collect(),
                     ..Default::default()

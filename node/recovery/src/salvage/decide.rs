@@ -16,6 +16,10 @@ use crate::salvaged::Recorded;
 use crate::salvaged::explain::explain;
 use crate::salvaged::now::Now;
 
+/// Why an entry is doubted that a salvage without evidence has not booked.
+pub(super) const PASSED_OVER_BEFORE: &str =
+    "an earlier salvage may have found that it was never acknowledged";
+
 /// Why an entry behind the target of a restore is not booked by itself.
 pub(super) const AFTER_TARGET: &str =
     "the restore has dropped it on purpose, and it may be one of the wrong entries";
@@ -182,11 +186,9 @@ impl Decisions {
                 "--accept",
             ),
             _ if verdict.was_sent_out => ask(old, &why, "--accept"),
-            _ if self.doubts_possible && old.salvaged.evidence == Evidence::Possible => ask(
-                old,
-                "an earlier salvage with more disks may have found that it was never acknowledged",
-                "--accept",
-            ),
+            _ if self.doubts_possible && old.salvaged.evidence == Evidence::Possible => {
+                ask(old, PASSED_OVER_BEFORE, "--accept")
+            }
             Some(flag) => ask(old, &why, flag),
             None => Action::Book(Box::new(entry.clone())),
         }

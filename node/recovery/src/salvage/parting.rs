@@ -9,15 +9,19 @@ use tercet_replica::succession::salvage::History;
 use super::present::Present;
 use crate::error::Error;
 
-/// The index of the last shared record of a group. None: that is the position, as expected.
-pub(super) async fn early_parting(present: &Present<'_>, group: &History<'_>) -> Result<Option<u64>, Error> {
+/// The index of the last shared record of a group. None: that is the position, as expected. A journal that the cluster does not
+/// show may only be hidden from the caller, so it counts only if it `may_be_new`.
+pub(super) async fn early_parting(
+    present: &Present<'_>,
+    group: &History<'_>,
+    may_be_new: bool,
+) -> Result<Option<u64>, Error> {
     let mut shared = group.position();
-    for (journal, _) in group
-        .journals()
-        .filter(|(journal, _)| group.is_exact() && present.journals.contains_key(&**journal.name()))
-    {
+    for (journal, _) in group.journals().filter(|_| group.is_exact()) {
+        let is_shown = present.journals.contains_key(&**journal.name());
         let is_shared =
             async |index| match group.ledger().head_at(journal.name(), index).map_err(Error::other)? {
+                Some(_) if !is_shown => Ok(!may_be_new),
                 Some(head) if head.seq > 0 => {
                     present.may_have(journal.name(), head.seq, &head.chain_hash).await
                 }

@@ -82,8 +82,8 @@ pub(super) struct Branch {
     pub(super) seen: Record,
     /// Whether it parts from the log that was carried on before that log's last committed record.
     pub(super) parts_early: bool,
-    /// Whether two records of its epoch can have the same term and index.
-    needs_digests: bool,
+    /// Whether its epoch was resumed. Then two records can have the same term and index.
+    pub(super) has_resumed: bool,
 }
 
 /// Sorts the sources by epoch and branch.
@@ -111,7 +111,7 @@ pub(super) fn by_branch(all: &[Abandoned], sources: Vec<Source>) -> Vec<Branch> 
                 origins: Vec::new(),
                 seen,
                 parts_early: false,
-                needs_digests: has_resumed(epoch, &known[owner]),
+                has_resumed: has_resumed(epoch, &known[owner]),
             });
             branches.len() - 1
         });
@@ -156,7 +156,7 @@ impl Branch {
             let mut found = self.logs.iter().filter_map(|old| record_at(&old.log, group, last.index));
             last.index == 0
                 || found.any(
-                    |record| if self.needs_digests { record == *last } else { is_same_record(&record, last) },
+                    |record| if self.has_resumed { record == *last } else { is_same_record(&record, last) },
                 )
         };
         self.epoch == end.in_epoch()

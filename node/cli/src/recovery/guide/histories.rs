@@ -310,6 +310,9 @@ pub(super) fn to_lines(history: &Abandoned) -> Vec<String> {
     lines.extend(
         (!open.is_empty()).then(|| format!("  not salvaged up to their known ends: {}", open.join(", "))),
     );
+    if history.stored.state() == State::Salvaged && history.report().evidence.is_none() {
+        lines.push("  its sources are known only by their names: if you get a better copy of one, run `tercet salvage --book` on it".to_owned());
+    }
     lines.extend(statements(history).map(|statement| format!("  {statement}")));
     lines
 }
