@@ -27,6 +27,7 @@ PRINTED_BY = {
     "node/cli/src/storage/lineage.rs": ["restore plan"],
     "node/cli/src/storage/replay.rs": ["backup verify", "restore plan"],
     "node/iso20022/src/table": ["import", "reconcile"],
+    "node/recovery/src/guide": ["takeover"],
     "node/recovery": ["salvage"],
     "node/replica/src/succession": ["takeover"],
     "node/server/src/controller/policy.rs": ["policy set"],
@@ -43,6 +44,7 @@ PRINTED_BY = {
 # Code that also puts other commands' lines together from pieces.
 ASSEMBLES = {
     "node/clearing/src/import/init.rs": ["journal create"],
+    "node/cli/src/common/exit.rs": ["salvage"],
     "node/cli/src/recovery/failback.rs": ["member promote"],
     "node/cli/src/recovery/guide": ["recovery", "takeover", "rejoin", "salvage", "restore", "serve", "deliver", "settle"],
     "node/recovery/src/salvage/repeat.rs": ["settle"],

@@ -9,7 +9,7 @@ import shutil
 from collections import Counter
 
 import pytest
-from kit import CITY, GEO, NEAR_RTT_MS, REMOTE_LINES, Cluster, expect_refusal, sizes_and_times, wait_for
+from kit import CITY, GEO, NEAR_RTT_MS, REMOTE_LINES, Cluster, eventually, expect_refusal, sizes_and_times, wait_for
 from kit.salvage import by_key, salvage
 from kit.takeover import ADAPTIVE, Writers, take_over
 
@@ -34,7 +34,7 @@ def lose_the_city(cluster):
     degraded = leader.client.append("j", ["degraded"], durability_class=GEO)[0]
     assert degraded.attestation.degraded, degraded
     while not is_left_on_one_disk(cluster, leader, group):
-        wait_for("the leader leads again", lambda: leader.client.append("j", ["meanwhile"], timeout=5))
+        eventually(lambda: leader.client.append("j", ["meanwhile"], timeout=5))
     cluster.kill(*CITY)
     for of in writers.values():
         of.stop()

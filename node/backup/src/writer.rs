@@ -356,7 +356,7 @@ impl Writer {
         damage.extend(self.unbridged.iter().cloned());
         if copier.has_stored_holes {
             warnings.extend(repository.holes(&point)?.iter().map(|Holes { group, lost, .. }| {
-                format!("group {group}: {} are lost on every node, so the backup lacks them; a restore needs --partial", name_records(lost))
+                format!("group {group}: {} are lost on every node, so the backup lacks them; `tercet restore plan` needs --partial", name_records(lost))
             }));
         }
         let is_whole = damage.is_empty();

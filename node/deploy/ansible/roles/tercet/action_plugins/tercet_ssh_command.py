@@ -10,7 +10,7 @@ import os
 import shlex
 from typing import Any
 
-from ansible import constants
+from ansible.constants import config
 from ansible.plugins.action import ActionBase
 from ansible.plugins.loader import connection_loader
 
@@ -48,6 +48,6 @@ class ActionModule(ActionBase):  # type: ignore[misc]
         if self._connection.transport == "ssh":
             return self._connection
         connection = connection_loader.get("ssh", self._play_context, None)
-        names = constants.config.get_plugin_vars("connection", "ssh")
+        names = config.get_plugin_vars("connection", "ssh")
         connection.set_options(var_options={name: self._templar.template(task_vars[name]) for name in names if name in task_vars})
         return connection
