@@ -112,6 +112,10 @@ impl Abandoned {
         self.is_tracked && self.stored.state() == State::Open
     }
 
+    pub fn is_closed(&self) -> bool {
+        self.is_tracked && !self.is_open()
+    }
+
     /// Whether it is closed, and everything that its sources hold was booked or left out by then.
     pub fn was_booked(&self) -> bool {
         !self.is_open()
@@ -242,12 +246,19 @@ pub fn owner_of(all: &[Abandoned], cluster: &str, epoch: Epoch) -> Option<usize>
 
 /// What the leader has recorded. It is empty below level 4.
 pub(crate) async fn recovery(client: &dyn Control) -> Result<v1::Recovery, Error> {
+    recovery_with(client, v1::GetRecoveryRequest::default()).await
+}
+
+pub(crate) async fn recovery_with(
+    client: &dyn Control,
+    request: v1::GetRecoveryRequest,
+) -> Result<v1::Recovery, Error> {
     let speaks = |node: &v1::NodeInfo| node.speaks >= level::RECOVERY.into();
     let topology = client.topology().await?;
     // A node that has just joined may not know the level yet, so the leader is asked unless old nodes may answer.
     let may_track = topology.level >= level::RECOVERY.into()
         || topology.nodes.iter().all(|node| node.speaks == 0 || speaks(node));
-    match if may_track { client.recovery().await } else { Ok(v1::Recovery::default()) } {
+    match if may_track { client.recovery(request).await } else { Ok(v1::Recovery::default()) } {
         Err(ClientError::Refused(refusal)) if refusal.reason == Reason::LevelRefused => {
             Ok(v1::Recovery::default())
         }

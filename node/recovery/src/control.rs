@@ -24,7 +24,7 @@ pub trait Control: Journals {
     fn plan_takeover(&self, request: v1::PlanTakeoverRequest) -> Reply<'_, v1::TakeoverPlan>;
     /// The certificate of the takeover that began an epoch, or the newest one for 0.
     fn certificate(&self, epoch: u64) -> Reply<'_, v1::PositionCertificate>;
-    fn recovery(&self) -> Reply<'_, v1::Recovery>;
+    fn recovery(&self, request: v1::GetRecoveryRequest) -> Reply<'_, v1::Recovery>;
     fn record_salvage(&self, request: v1::RecordSalvageRequest) -> Reply<'_, v1::AbandonedHistory>;
     fn record_end(&self, end: v1::OldEnd) -> Reply<'_, v1::AbandonedHistory>;
     fn policy(&self, group: u32) -> Reply<'_, v1::GroupPolicy>;
@@ -53,8 +53,8 @@ impl Control for Client {
         self.certificate(epoch).boxed()
     }
 
-    fn recovery(&self) -> Reply<'_, v1::Recovery> {
-        self.recovery().boxed()
+    fn recovery(&self, request: v1::GetRecoveryRequest) -> Reply<'_, v1::Recovery> {
+        self.recovery_with(request).boxed()
     }
 
     fn record_salvage(&self, request: v1::RecordSalvageRequest) -> Reply<'_, v1::AbandonedHistory> {

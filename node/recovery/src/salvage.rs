@@ -139,7 +139,6 @@ impl<'a> Salvage<'a> {
         let places: Vec<Voter> = nodes.map(|node| Voter::new(node.id, node.zone, node.site)).collect();
         let listed = Listed::new();
         let present = Present::read(self.client, &listed).await?;
-        let sees_all = self.client.access().await.is_ok_and(|table| table.toml.is_empty());
         loop {
             let mut replayed = self
                 .branches
@@ -150,7 +149,7 @@ impl<'a> Salvage<'a> {
             for (at, branch) in replayed.iter().enumerate().filter(|_| !Mutant::ForkDismissed.is_planted()) {
                 for group in &branch.groups {
                     partings.extend(
-                        parting::early_parting(&present, group, sees_all || branch.source.has_resumed)
+                        parting::early_parting(self.client, &present, group)
                             .await?
                             .map(|index| (at, group.group(), index)),
                     );
@@ -191,6 +190,22 @@ impl<'a> Salvage<'a> {
         .await
     }
 
+    /// The number of entries in closed histories that [`Self::book`] would book or ask about. It changes nothing. An entry is not counted
+    /// if its client has a receipt only in case that a survivor took over from an older copy: a statement covers that.
+    pub async fn count_overlooked(&mut self, sources: &dyn Sources) -> Result<u64, Error> {
+        let Self { client, order, all, .. } = *self;
+        let chosen = self.chosen.clone();
+        self.with_replayed(sources, async |branches, coverages| {
+            let run = close::Run { client, order, all, branches, coverages, unreadable: &[] };
+            let mut count = 0;
+            for owner in chosen {
+                count += run.overlooked(owner).await?.iter().filter(|entry| !entry.is_unlikely).count();
+            }
+            Ok(count as u64)
+        })
+        .await
+    }
+
     /// Lists the lost entries, and returns the commands that repeat lost settlements and seals.
     pub async fn list(
         &mut self,
@@ -208,7 +223,7 @@ impl<'a> Salvage<'a> {
                 output.tell(Event::Incomplete(&evidence.incomplete))?;
             }
             let decided = |owner: usize| decide::Decisions {
-                leave: left_out(&all[owner], branches).into_iter().flat_map(|left| left.entries).collect(),
+                leave: left_out(&all[owner], branches),
                 is_dropped: all[owner].has_target() && !order.after_target,
                 ..Default::default()
             };

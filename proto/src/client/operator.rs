@@ -132,7 +132,13 @@ impl Client {
     /// The histories that takeovers and restores have abandoned. LEVEL_REFUSED below level 4.
     #[doc(hidden)]
     pub async fn recovery(&self) -> Result<v1::Recovery, ClientError> {
-        self.run(Call::read(None, Prefer::Any), v1::GetRecoveryRequest {}, |channel, request| async move {
+        self.recovery_with(v1::GetRecoveryRequest::default()).await
+    }
+
+    /// Like [`Self::recovery`], with the record that the request asks for.
+    #[doc(hidden)]
+    pub async fn recovery_with(&self, request: v1::GetRecoveryRequest) -> Result<v1::Recovery, ClientError> {
+        self.run(Call::read(None, Prefer::Any), request, |channel, request| async move {
             admin(channel).get_recovery(request).await
         })
         .await

@@ -5223,7 +5223,21 @@ pub struct CertifiedJournal {
     pub committed: ::core::option::Option<Head>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetRecoveryRequest {}
+pub struct GetRecoveryRequest {
+    /// Also asks for the record at this place of the log. Salvage compares it with that of an old log.
+    #[prost(message, optional, tag = "1")]
+    pub record_at: ::core::option::Option<get_recovery_request::Place>,
+}
+/// Nested message and enum types in `GetRecoveryRequest`.
+pub mod get_recovery_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Place {
+        #[prost(uint32, tag = "1")]
+        pub group: u32,
+        #[prost(uint64, tag = "2")]
+        pub index: u64,
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Recovery {
     /// The oldest first. Takeovers and restores below level 4 are not listed.
@@ -5239,6 +5253,9 @@ pub struct Recovery {
     pub topology: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "5")]
     pub leader_preference: ::core::option::Option<LeaderPreference>,
+    /// The record that was asked for. Absent if it is not known to be committed or is out of reach, and from nodes before 0.5.0.
+    #[prost(message, optional, tag = "6")]
+    pub record: ::core::option::Option<old_end::Record>,
 }
 /// What a takeover or a restore has not carried on. It may hold acknowledged entries. The cluster keeps this record through later
 /// takeovers and restores.
@@ -5267,7 +5284,7 @@ pub struct AbandonedHistory {
     /// The last salvage. A further takeover or restore removes it from an open history.
     #[prost(message, optional, tag = "9")]
     pub salvage: ::core::option::Option<SalvageReport>,
-    /// Who has recorded the last salvage or the write-off (empty without TLS), when in microseconds since 1970, and the write-off's reason.
+    /// Who has recorded the last salvage or the write-off (without TLS, as the caller has said), when in microseconds since 1970, and the write-off's reason.
     #[prost(string, tag = "10")]
     pub by: ::prost::alloc::string::String,
     #[prost(int64, tag = "11")]
@@ -5395,6 +5412,12 @@ pub mod salvage_report {
         pub entries: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
         #[prost(string, tag = "2")]
         pub reason: ::prost::alloc::string::String,
+        /// Level 5: a key that ends with * stands only for entries that were recorded in this time, in microseconds since 1970.
+        /// Both 0: at any time.
+        #[prost(int64, tag = "3")]
+        pub from_us: i64,
+        #[prost(int64, tag = "4")]
+        pub through_us: i64,
     }
     /// Something that the verdict rests on, and that nothing proves.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5436,6 +5459,9 @@ pub struct RecordSalvageRequest {
     /// The id of the newest history when the salvage began. After a further takeover or restore, the report is refused.
     #[prost(string, tag = "3")]
     pub newest_id: ::prost::alloc::string::String,
+    /// As in WriteOffHistoryRequest.
+    #[prost(string, tag = "4")]
+    pub operator: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WriteOffHistoryRequest {
@@ -5447,6 +5473,9 @@ pub struct WriteOffHistoryRequest {
     /// Also if the last salvage has found entries that are not decided.
     #[prost(bool, tag = "3")]
     pub force: bool,
+    /// The caller's name, of at most 1,000 bytes. It is recorded only without TLS.
+    #[prost(string, tag = "4")]
+    pub operator: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbortTakeoverRequest {}

@@ -106,7 +106,7 @@ impl Recovery<'_> {
         let request = v1::WriteOffHistoryRequest {
             id: history.stored.id.clone(),
             reason: "burnt".into(),
-            force: false,
+            ..Default::default()
         };
         let connection = self.connect();
         let written_off = connection.at_leader(0, request, |desk, request| {

@@ -33,6 +33,11 @@ pub struct OffloadArgs {
 }
 
 impl OffloadArgs {
+    /// Stores that have no keys of their own.
+    pub(crate) fn from_urls(urls: &[String]) -> Self {
+        Self { offload: urls.to_vec(), ..Self::default() }
+    }
+
     /// Whether no store is named.
     pub fn is_empty(&self) -> bool {
         self.offload.is_empty()

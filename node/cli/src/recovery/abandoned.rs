@@ -75,3 +75,16 @@ pub(super) fn statements(history: &Abandoned) -> impl Iterator<Item = String> {
         .into_iter()
         .map(|statement| format!("STATED by {}, not proven: {}", author(&statement), statement.what))
 }
+
+/// The operator's login name. Only a cluster without TLS records it.
+pub(super) fn login_name() -> String {
+    let name = ["SUDO_USER", "USER", "LOGNAME"]
+        .into_iter()
+        .filter_map(std::env::var_os)
+        .find(|name| !name.is_empty());
+    let name = name.map_or_else(
+        || format!("user {}", rustix::process::getuid().as_raw()),
+        |name| name.to_string_lossy().into_owned(),
+    );
+    format!("{name:.64} (no certificate)")
+}

@@ -23,7 +23,7 @@ use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_recovery::abandoned::{self, Abandoned};
-use tercet_recovery::guide::service::{self as guide, Service};
+use tercet_recovery::guide::service::{self as guide, Service, Takeover};
 
 use self::histories::Sources;
 use self::step::{Shell, Stage, Step};
@@ -34,7 +34,7 @@ use crate::common::key_args::KeyArgs;
 use crate::common::output::{even_unread, print, printable, warn};
 use crate::common::store_args::blocking;
 use crate::common::views;
-use crate::recovery::abandoned::{findings, parse_reason};
+use crate::recovery::abandoned::{findings, login_name, parse_reason};
 use crate::recovery::failback::is_as_far_as_safe;
 
 /// The subcommands of `tercet recovery`.
@@ -168,8 +168,10 @@ async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
         Service::Up(leader) => leader,
         Service::Down(survivor, takeover) => {
             shell.endpoint.clone_from(&survivor.info.client);
-            let client = client.without_retries(&client.endpoint_of(&survivor.info))?;
-            shell.approvals = approvals(&client, certs.is_some()).await?;
+            if matches!(takeover, Takeover::Possible { .. }) {
+                let client = client.without_retries(&client.endpoint_of(&survivor.info))?;
+                shell.approvals = approvals(&client, certs.is_some()).await?;
+            }
             return Ok(Situation::without_leader(service::takeover(&survivor.info.name, takeover, &shell)));
         }
     };
@@ -190,7 +192,7 @@ async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
         );
         failback = None;
     }
-    let salvage = histories::salvage(&all, &sources, &views, &shell).await;
+    let salvage = histories::salvage(&client, &all, &sources, &views, &shell).await;
     let clearing = if salvage.is_some() {
         clearing::meanwhile(&shell, leader.groups.iter().any(|group| group.alone))
     } else if all.iter().any(|history| history.is_tracked) {
@@ -278,7 +280,9 @@ async fn write_off(args: WriteOffArgs) -> Result<(), Failure> {
             warn("no source of this history has been salvaged");
         }
         let reason = args.approval.reason().unwrap_or_default().to_owned();
-        let request = v1::WriteOffHistoryRequest { id: args.id, reason, force: args.force };
+        // An approval covers the whole request, so it must not depend on a login.
+        let operator = if args.endpoint.certs().is_some() { String::new() } else { login_name() };
+        let request = v1::WriteOffHistoryRequest { id: args.id, reason, force: args.force, operator };
         let Some(client) =
             args.approval.client(&args.endpoint, client, vec![call("WriteOffHistory", &request)?]).await?
         else {

@@ -2,6 +2,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
+//! | `given` | chooses and opens the sources that the operator has named |
 //! | `disks`, `backup` | open old data directories, and read a backup as one more old log |
 //! | `opened` | the open sources, with their checkpoints and temporary files |
 //! | `printer`, `differences`, `summary` | print lines, verdicts, conflicts and sums |
@@ -13,6 +14,7 @@
 mod backup;
 mod differences;
 mod disks;
+mod given;
 mod opened;
 mod printer;
 mod summary;
@@ -20,24 +22,21 @@ mod summary;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use tercet_backup::ClusterId;
 use tercet_proto::client::Client;
 use tercet_proto::v1::Consistency;
 use tercet_recovery::abandoned::{self, Abandoned};
 use tercet_recovery::salvage::{Order, Salvage, Scope, ensure_shown};
-use tercet_storage::cipher::WrappingKeys;
 
+pub(super) use self::given::Given;
 use self::opened::Opened;
 use self::printer::Printer;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::{counted, notice, warn};
-use crate::common::store_args::blocking;
-use crate::recovery::abandoned::{data_dirs_in, parse_reason};
+use crate::common::output::{counted, notice};
+use crate::recovery::abandoned::{data_dirs_in, login_name, parse_reason};
 use crate::recovery::certificate::record_in;
-use crate::recovery::ends::{self, BackedUp};
 
 /// Arguments of `tercet salvage`.
 #[derive(Debug, Args)]
@@ -124,27 +123,11 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     let all = abandoned::all(&client).await?;
     let order = order_of(&client, &args, &all).await?;
     let mut salvage = Salvage::new(&client, &order, &all)?;
-    let backed_up = look_at_sources(&args, &keys, &all, &mut salvage).await?;
-
-    let dirs = disks::expand(&args.dirs, &all, &|owner| salvage.wants(owner));
-    disks::ensure_readable(&dirs, &keys)?;
-    let mut opened = Opened::new(args.scratch.as_deref(), &dirs);
-    let mut sources = Vec::new();
-    for (disk, log) in disks::open(&dirs, &keys, &all)? {
-        log.log.archive().inspect(|archive| {
-            archive.attach_stores(backups.for_tool(ClusterId(all[disk.owner].record.cluster_id)))
-        });
-        sources.push(disk.source(log, all[disk.owner].record.cluster_id));
-        opened.disks.push(disk);
-    }
-    let unreadable = disks::unreadable(&dirs, &all);
-    for epoch in backed_up {
-        let (scratch, read) = (args.scratch.clone(), args.dirs.clone());
-        let (copied, source) = blocking(move || backup::copy(epoch, (scratch.as_deref(), &read))).await?;
-        sources.push(source);
-        opened.backups.push(copied);
-    }
-    salvage.load(sources);
+    let given =
+        Given { folders: &args.dirs, from: &args.from, keys: &keys, scratch: args.scratch.as_deref() };
+    let backed_up = given.offer(&all, &mut salvage).await?;
+    let opened = given.load(backed_up, &backups, &all, &mut salvage).await?;
+    let unreadable = &opened.unreadable;
     if let Some(newest) =
         salvage.chosen().last().filter(|_| !(0..all.len()).any(|at| salvage.has_sources_of(at)))
     {
@@ -160,7 +143,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     if !args.book {
         return list(&args, &all, &mut salvage, &opened).await;
     }
-    let unfinished = salvage.book(&opened, &unreadable, &mut Printer::new(args.json)).await?;
+    let unfinished = salvage.book(&opened, unreadable, &mut Printer::new(args.json)).await?;
     if unfinished > 0 {
         let count = counted(unfinished, "history is", "histories are");
         return Err(Failure::new(
@@ -241,44 +224,6 @@ async fn certified(client: &Client, path: &Path, all: &[Abandoned]) -> Result<us
         record.number()
     );
     found.ok_or_else(|| Failure::input(why))
-}
-
-/// The operator's login name. Only a cluster without TLS records it.
-fn login_name() -> String {
-    let name = ["SUDO_USER", "USER", "LOGNAME"]
-        .into_iter()
-        .filter_map(std::env::var_os)
-        .find(|name| !name.is_empty());
-    let name = name.map_or_else(
-        || format!("user {}", rustix::process::getuid().as_raw()),
-        |name| name.to_string_lossy().into_owned(),
-    );
-    format!("{name:.64} (no certificate)")
-}
-
-/// Lets the salvage choose the closed histories of which the sources may hold more. Returns the epochs to read from the backup.
-async fn look_at_sources(
-    args: &SalvageArgs,
-    keys: &WrappingKeys,
-    all: &[Abandoned],
-    salvage: &mut Salvage<'_>,
-) -> Result<Vec<BackedUp>, Failure> {
-    for folder in &args.dirs {
-        for (dir, found) in ends::directories_in(folder, all, &|owner| !salvage.chosen().contains(&owner)) {
-            // A key that was retired after the salvage is not asked for again.
-            if all[found.owner].has_not_seen(&found.end) || disks::ensure_readable(&[dir], keys).is_ok() {
-                salvage.consider(&found);
-            }
-        }
-    }
-    let mut epochs = ends::backed_up(&args.from, keys, all, &|owner| salvage.wants_backup(owner)).await?;
-    match ends::backed_up(&args.from, keys, all, &|owner| !salvage.wants_backup(owner)).await {
-        Ok(others) => epochs.extend(others),
-        Err(failure) => warn(&format!("the backup is not compared with the closed histories: {failure}")),
-    }
-    epochs.iter().for_each(|epoch| salvage.consider(&epoch.found));
-    epochs.retain(|epoch| salvage.wants_backup(epoch.found.owner));
-    Ok(epochs)
 }
 
 #[cfg(test)]

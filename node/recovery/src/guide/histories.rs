@@ -23,7 +23,7 @@ pub enum Next<'a> {
 /// Whether a history is closed, and a source at hand may hold more than was salvaged.
 pub fn is_challenged(all: &[Abandoned], source: &AtHand) -> bool {
     let history = &all[source.owner];
-    history.is_tracked && !history.is_open() && history.has_not_seen(&source.end)
+    history.is_closed() && history.has_not_seen(&source.end)
 }
 
 /// Whether another salvage of an open history can change its report.

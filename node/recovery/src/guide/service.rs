@@ -51,7 +51,7 @@ pub async fn look<'v>(client: &dyn Control, views: &'v [NodeView]) -> Result<Ser
     // A leader keeps its role after it has lost its majority. But it may also reach voters that the operator does not.
     if let (Some(leader), Takeover::Refused(_)) = (leader, &takeover) {
         let node = views.iter().find(|view| view.info.name == leader.node).unwrap_or(survivor);
-        let is_confirmed = match client.at(&node.info)?.recovery().await {
+        let is_confirmed = match client.at(&node.info)?.recovery(v1::GetRecoveryRequest::default()).await {
             Err(ClientError::Refused(refusal)) => refusal.reason == Reason::LevelRefused,
             answer => answer.is_ok(),
         };
@@ -106,6 +106,11 @@ async fn takeover(client: &dyn Control, survivor: &NodeView) -> Result<Takeover,
                 };
                 choices.without.push(silent);
                 continue;
+            }
+            // With TLS, a node that has started without a leader answers only after some seconds.
+            Err(error @ ClientError::Unreachable { .. }) => return Ok(Takeover::Refused(error.to_string())),
+            Err(ClientError::Refused(refusal)) if refusal.reason == Reason::Recovering => {
+                return Ok(Takeover::Refused(refusal.message));
             }
             plan => plan?,
         };

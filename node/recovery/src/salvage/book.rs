@@ -29,8 +29,7 @@ pub struct Tally {
     /// The entries that this run has booked. They count as present, too.
     pub booked: u64,
     pub present: u64,
-    /// The names of the entries that are left out.
-    pub left: Vec<String>,
+    pub left: Vec<LeftOut>,
     /// The entries that need a decision, and those that wait for them.
     pub undecided: Vec<Pending>,
     pub waiting: Vec<Pending>,
@@ -38,6 +37,20 @@ pub struct Tally {
     pub lines: Vec<String>,
     /// The lost journals that this run has created again.
     pub created: Vec<String>,
+}
+
+/// An entry or a change that a person has left out.
+#[derive(Debug)]
+pub struct LeftOut {
+    pub(super) name: String,
+    /// None for a change of the cluster.
+    pub(super) recorded_at_us: Option<i64>,
+}
+
+/// An entry that is neither in the cluster nor left out.
+pub(super) struct Missing {
+    pub(super) evidence: Evidence,
+    pub(super) is_unlikely: bool,
 }
 
 /// One pass over the lost entries.
@@ -98,7 +111,10 @@ impl Pass<'_> {
         let entries = request.len();
         for (mut line, action) in request.into_iter().zip(actions) {
             self.tally.present += u64::from(action == Action::Present);
-            self.tally.left.extend((action == Action::Leave).then(|| name_of(&line.old)));
+            self.tally.left.extend((action == Action::Leave).then(|| LeftOut {
+                name: name_of(&line.old),
+                recorded_at_us: Some(line.old.recorded_at_us),
+            }));
             let (list, pending) = match action {
                 // Its session cannot be closed yet.
                 Action::Ask(pending) if is_repeated(&line.old.entry) && self.halted.contains(&name) => {
@@ -264,20 +280,21 @@ pub(super) async fn book(
     }
 }
 
-/// The evidence of each entry that is neither in the cluster nor left out. It appends nothing.
+/// Finds the missing entries. It appends nothing.
 pub(super) async fn missing(
     client: &dyn Control,
     groups: &[History<'_>],
     decisions: &Decisions,
-) -> Result<Vec<Evidence>, Error> {
+) -> Result<Vec<Missing>, Error> {
     let mut missing = Vec::new();
     survey(client, groups, &Listed::new(), async |request, _, _| {
         let is_missing =
             |action: &Action| !matches!(action, Action::Ignore | Action::Present | Action::Leave);
         let lines = request.iter().zip(decisions.of_request(&request));
-        missing.extend(
-            lines.filter(|(_, action)| is_missing(action)).map(|(line, _)| line.old.salvaged.evidence),
-        );
+        missing.extend(lines.filter(|(_, action)| is_missing(action)).map(|(Line { old, .. }, _)| Missing {
+            evidence: old.salvaged.evidence,
+            is_unlikely: old.is_unlikely,
+        }));
         Ok(())
     })
     .await?;

@@ -14,10 +14,10 @@ use tercet_proto::v1::old_end::State as EndState;
 use tercet_proto::v1::salvage_report::Left;
 use tercet_replica::succession::salvage::Evidence;
 
-use super::book::{Tally, book, missing};
+use super::book::{LeftOut, Missing, Tally, book, missing};
 use super::changes::{CLUSTER, Change, lost_changes};
 use super::coverage::Coverage;
-use super::decide::{Decisions, PASSED_OVER_BEFORE, matches, name_of, transaction_named};
+use super::decide::{Decisions, PASSED_OVER_BEFORE, covers, matches, name_of, transaction_named};
 use super::order::Order;
 use super::output::{Event, Output};
 use super::sources::{Replayed, left_out, lost_records};
@@ -29,7 +29,7 @@ use crate::error::Error;
 /// Maximum number of undecided entries and of gaps in a report.
 const REPORTED_MAX: usize = 20;
 
-/// Maximum number of entries that one decision records by name. For more, it records its patterns.
+/// Maximum number of entries that one decision records by name. For more, it records its patterns and the time of those entries.
 const NAMED_MAX: usize = 200;
 
 /// The journals and transactions that a later history has, too, and that are undecided or left out there.
@@ -142,7 +142,9 @@ impl<'a> Run<'a> {
         Decisions {
             rebook: self.order.rebook,
             accept: self.order.accept.clone(),
-            leave: recorded.flat_map(|left| left.entries).chain(self.order.leave.clone()).collect(),
+            leave: recorded
+                .chain([Left { entries: self.order.leave.clone(), ..Default::default() }])
+                .collect(),
             is_dropped: self.all[branch.source.owner].has_target() && !self.order.after_target,
             ..Default::default()
         }
@@ -151,10 +153,9 @@ impl<'a> Run<'a> {
     async fn record(&self, owner: usize, report: &v1::SalvageReport) -> Result<v1::AbandonedHistory, Error> {
         let id = self.all[owner].stored.id.clone();
         let newest_id = self.all.last().map(|newest| newest.stored.id.clone()).unwrap_or_default();
-        Ok(self
-            .client
-            .record_salvage(v1::RecordSalvageRequest { id, report: Some(report.clone()), newest_id })
-            .await?)
+        let operator = self.order.operator.clone();
+        let request = v1::RecordSalvageRequest { id, report: Some(report.clone()), newest_id, operator };
+        Ok(self.client.record_salvage(request).await?)
     }
 
     /// Records all known ends of a history, in a report that has read nothing new and so keeps the history open.
@@ -169,6 +170,15 @@ impl<'a> Run<'a> {
             .map(drop)
     }
 
+    /// The entries that are missing although their history is closed.
+    pub(super) async fn overlooked(&self, owner: usize) -> Result<Vec<Missing>, Error> {
+        let mut overlooked = Vec::new();
+        for branch in self.branches_of(owner).filter(|_| self.all[owner].is_closed()) {
+            overlooked.extend(missing(self.client, &branch.groups, &self.decisions(owner, branch)).await?);
+        }
+        Ok(overlooked)
+    }
+
     /// Returns whether nothing of it is missing any more.
     async fn book_history(
         &self,
@@ -177,25 +187,22 @@ impl<'a> Run<'a> {
         output: &mut dyn Output,
     ) -> Result<bool, Error> {
         let history = &self.all[owner];
-        let is_closed = history.is_tracked && !history.is_open();
-        let mut overlooked = Vec::new();
-        for branch in self.branches_of(owner).filter(|_| is_closed) {
-            overlooked.extend(missing(self.client, &branch.groups, &self.decisions(owner, branch)).await?);
-        }
+        let overlooked = self.overlooked(owner).await?;
         if history.records_ends && !overlooked.is_empty() {
             self.open_again(owner, overlooked.len() as u64).await?;
         }
         let mut tally = Tally::default();
         // Once a history is closed, the cluster may have changed its settings again. But no proof may skip the comparison.
         let is_first_evidence = history.records_ends && history.report().evidence.is_none();
-        if !is_closed || is_first_evidence || self.has_new_sources(owner) {
+        if !history.is_closed() || is_first_evidence || self.has_new_sources(owner) {
             self.compare_changes(owner, &mut tally, output).await?;
         }
         let has_no_evidence =
             history.stored.state() == State::Salvaged && history.report().evidence.is_none();
         let has_asked =
             history.report().first_pending.iter().any(|pending| pending.why.contains(PASSED_OVER_BEFORE));
-        let doubts_possible = has_asked || has_no_evidence && !overlooked.contains(&Evidence::Acknowledged);
+        let doubts_possible = has_asked
+            || has_no_evidence && overlooked.iter().all(|entry| entry.evidence != Evidence::Acknowledged);
         self.book_entries(owner, doubts_possible, held_back, &mut tally).await?;
         output.tell(Event::Booked(&tally))?;
 
@@ -237,7 +244,7 @@ impl<'a> Run<'a> {
         for change in self.changes(owner).filter(|_| self.all[owner].is_tracked) {
             match change.pending(self.client).await? {
                 Some(pending) if leave().any(|pattern| names_change(pattern, &pending.entry)) => {
-                    tally.left.push(pending.entry)
+                    tally.left.push(LeftOut { name: pending.entry, recorded_at_us: None })
                 }
                 Some(pending) if !tally.undecided.contains(&pending) => {
                     output.tell(Event::LostChange(change))?;
@@ -272,7 +279,11 @@ impl<'a> Run<'a> {
                 Decisions { doubts_possible, held_back: held_back.clone(), ..self.decisions(owner, branch) };
             book(self.client, &branch.groups, &decisions, tally).await?;
             let pending = tally.undecided.iter().chain(&tally.waiting).map(|pending| &pending.entry);
-            held_back.extend(pending.chain(&tally.left).filter_map(|name| transaction_named(name)));
+            held_back.extend(
+                pending
+                    .chain(tally.left.iter().map(|left| &left.name))
+                    .filter_map(|name| transaction_named(name)),
+            );
         }
         Ok(())
     }
@@ -280,18 +291,7 @@ impl<'a> Run<'a> {
     /// The report with this run's counts and decisions.
     fn report_after(&self, owner: usize, tally: &Tally) -> v1::SalvageReport {
         let mut report = self.report_of(owner);
-        let names = |pattern: &String, name: &str| {
-            if name.starts_with(CLUSTER) { names_change(pattern, name) } else { matches(pattern, name) }
-        };
-        let is_recorded = |name: &str| {
-            report.left.iter().flat_map(|left| &left.entries).any(|pattern| names(pattern, name))
-        };
-        let is_decided_now = |name: &&String| {
-            !is_recorded(name) && self.order.leave.iter().any(|pattern| names(pattern, name))
-        };
-        let named: Vec<String> = tally.left.iter().filter(is_decided_now).cloned().collect();
-        let entries = if named.len() <= NAMED_MAX { named } else { self.order.leave.clone() };
-        report.left.push(Left { entries, reason: self.order.reason.clone() });
+        report.left.push(new_decision(self.order, &report.left, &tally.left));
         report.left.retain(|left| !left.entries.is_empty());
         report.present = tally.present;
         report.pending = (tally.undecided.len() + tally.waiting.len()) as u64;
@@ -326,6 +326,29 @@ impl<'a> Run<'a> {
         let has_fewer = lacks_backup || !self.has_earlier_directories(owner);
         has_fewer && !report.gaps.is_empty() && report.pending < history.report().pending
     }
+}
+
+/// What an order has left out beyond the `earlier` decisions.
+fn new_decision(order: &Order, earlier: &[Left], left_out: &[LeftOut]) -> Left {
+    let is_about = |left: &Left, LeftOut { name, recorded_at_us }: &LeftOut| match recorded_at_us {
+        Some(at_us) => covers(left, name, *at_us),
+        None => left.entries.iter().any(|pattern| names_change(pattern, name)),
+    };
+    let mut decision =
+        Left { entries: order.leave.clone(), reason: order.reason.clone(), ..Default::default() };
+    let is_new = |one: &&LeftOut| is_about(&decision, one) && !earlier.iter().any(|left| is_about(left, one));
+    let mut decided: Vec<&LeftOut> = left_out.iter().filter(is_new).collect();
+    if decided.len() > NAMED_MAX {
+        let times = || decided.iter().filter_map(|one| one.recorded_at_us);
+        decision.from_us = times().min().unwrap_or_default();
+        decision.through_us = times().max().unwrap_or_default();
+        decision.entries.retain(|pattern| !pattern.starts_with(CLUSTER));
+        decided.retain(|one| one.recorded_at_us.is_none());
+    } else {
+        decision.entries.clear();
+    }
+    decision.entries.extend(decided.iter().map(|one| one.name.clone()));
+    decision
 }
 
 /// A pattern for all entries does not extend to changes of the cluster.

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 
 use tercet_proto::text::quote;
 use tercet_proto::v1;
+use tercet_proto::v1::salvage_report::Left;
 use tercet_replica::succession::salvage::Evidence;
 
 use super::outcome::{Old, transaction_of};
@@ -39,12 +40,18 @@ pub(super) fn matches(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |beginning| name.starts_with(beginning))
 }
 
+/// Whether a decision is about the entry with this name and time. Its patterns stand only for the entries that were known then.
+pub(super) fn covers(left: &Left, name: &str, recorded_at_us: i64) -> bool {
+    let was_known = left.through_us == 0 || (left.from_us..=left.through_us).contains(&recorded_at_us);
+    left.entries.iter().any(|pattern| pattern == name || was_known && matches(pattern, name))
+}
+
 /// What people have decided.
 #[derive(Debug, Default)]
 pub(super) struct Decisions {
     pub(super) rebook: bool,
     pub(super) accept: Vec<String>,
-    pub(super) leave: Vec<String>,
+    pub(super) leave: Vec<Left>,
     /// A restore has dropped these entries on purpose, and nobody has asked for them.
     pub(super) is_dropped: bool,
     /// The salvage that closed the history had more disks, which may have shown that a `possible` entry was not acknowledged.
@@ -83,8 +90,8 @@ impl Decisions {
 
     pub(super) fn leaves(&self, old: &Old) -> bool {
         let name = name_of(old);
-        self.leave.contains(&name)
-            || !self.accept.contains(&name) && self.leave.iter().any(|pattern| matches(pattern, &name))
+        let mut patterns = self.leave.iter().flat_map(|left| &left.entries);
+        patterns.any(|pattern| *pattern == name || !self.accept.contains(&name) && matches(pattern, &name))
     }
 
     /// One action for each line.
@@ -125,7 +132,16 @@ impl Decisions {
             return Action::Present;
         }
         if self.leaves(old) {
-            return Action::Leave;
+            if self.leave.iter().any(|left| covers(left, &name_of(old), old.recorded_at_us)) {
+                return Action::Leave;
+            }
+            if !is_accepted {
+                return ask(
+                    old,
+                    "entries with such keys were left out before this one was found",
+                    "--accept",
+                );
+            }
         }
         if self.is_dropped && !is_accepted {
             return ask(old, AFTER_TARGET, "--after-target");

@@ -36,6 +36,7 @@ pub(super) struct Old {
     /// Without what the new history says.
     pub(super) salvaged: Salvaged,
     pub(super) then: Recorded,
+    pub(super) recorded_at_us: i64,
     /// Tells its request from the others of its journal, if that request was all or nothing.
     pub(super) request: Option<(u64, u32)>,
     /// Records before it are lost, so nobody knows whether it was booked or refused.

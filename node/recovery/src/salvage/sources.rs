@@ -83,7 +83,7 @@ pub(super) struct Branch {
     /// Whether it parts from the log that was carried on before that log's last committed record.
     pub(super) parts_early: bool,
     /// Whether its epoch was resumed. Then two records can have the same term and index.
-    pub(super) has_resumed: bool,
+    has_resumed: bool,
 }
 
 /// Sorts the sources by epoch and branch.

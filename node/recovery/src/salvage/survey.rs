@@ -203,6 +203,7 @@ impl From<Found> for Old {
         };
         Self {
             request: found.atomic_request(),
+            recorded_at_us: found.recorded_at_us,
             is_unlikely: found.is_unlikely(),
             is_behind_gap: found.is_behind_gap(),
             entry: found.entry,

@@ -19,6 +19,7 @@ use crate::succession::{ends, unfenced};
 
 const REPORT_BYTES_MAX: usize = 768 << 10;
 const REASON_BYTES_MAX: usize = 1_000;
+const OPERATOR_BYTES_MAX: usize = 1_000;
 
 /// All histories, by a linearizable read.
 ///
@@ -47,6 +48,15 @@ pub fn unsalvaged(node: &Replica) -> Vec<v1::UnsalvagedHistory> {
         description: describe_history(history),
     })
     .collect()
+}
+
+/// Answers `GetRecovery`.
+pub async fn answer(node: &Replica, request: v1::GetRecoveryRequest) -> Result<v1::Recovery, Refusal> {
+    let mut recovery = show(node).await?;
+    if let Some(place) = request.record_at {
+        recovery.record = ends::committed_record(node, place.group, place.index).await?;
+    }
+    Ok(recovery)
 }
 
 /// All histories with every end that this node has heard of, and the settings that lost changes are compared with.
@@ -114,8 +124,11 @@ pub async fn record_salvage(
         let why = "there has been another takeover or restore since the salvage began: run it again";
         return Err(Refusal::new(Reason::TakeoverRefused, "newest_id", why));
     }
-    // Older nodes would store the report without it.
-    report.evidence.take_if(|_| recovery.level < level::RECORDED_ENDS.into());
+    if recovery.level < level::RECORDED_ENDS.into() {
+        // Older nodes would store the report without these fields.
+        report.evidence = None;
+        report.left.iter_mut().for_each(|left| (left.from_us, left.through_us) = (0, 0));
+    }
     let history = recovery.histories.iter().find(|history| history.id == request.id);
     if let Some((evidence, history)) = report.evidence.as_mut().zip(history).filter(|_| !by.is_empty()) {
         attribute(evidence, history, by);
@@ -125,16 +138,17 @@ pub async fn record_salvage(
     let is_complete = report.gaps.is_empty() && report.pending == 0 && report.first_pending.is_empty();
     let state = if is_complete && is_fenced { State::Salvaged } else { State::Open };
     let change = v1::AbandonedHistory { id: request.id, salvage: Some(report), ..Default::default() };
-    record(node, by, state, change).await
+    record(node, name_to_record(by, &request.operator)?, state, change).await
 }
 
 /// Closes a history although entries may be missing.
 pub async fn write_off(
     node: &Replica,
     by: &str,
-    v1::WriteOffHistoryRequest { id, reason, force }: v1::WriteOffHistoryRequest,
+    v1::WriteOffHistoryRequest { id, reason, force, operator }: v1::WriteOffHistoryRequest,
 ) -> Result<v1::AbandonedHistory, Refusal> {
     check_reason(&reason)?;
+    let by = name_to_record(by, &operator)?;
     let v1::Recovery { histories, unfenced, .. } = show(node).await?;
     let open = histories.iter().find(|history| history.id == id && history.state() == State::Open);
     let pending = open.and_then(|history| history.salvage.as_ref()).map_or(0, |report| report.pending);
@@ -152,6 +166,15 @@ pub async fn write_off(
         return Err(Refusal::new(Reason::TakeoverRefused, "", why));
     }
     record(node, by, State::WrittenOff, v1::AbandonedHistory { id, reason, ..Default::default() }).await
+}
+
+/// The name in the caller's certificate, or without one, the name that the caller has given.
+fn name_to_record<'a>(certified: &'a str, given: &'a str) -> Result<&'a str, Refusal> {
+    if given.len() > OPERATOR_BYTES_MAX {
+        let why = format!("give a name of at most {OPERATOR_BYTES_MAX} bytes");
+        return Err(Refusal::new(Reason::RequestMalformed, "operator", why));
+    }
+    Ok(if certified.is_empty() { given } else { certified })
 }
 
 fn check_reason(reason: &str) -> Result<(), Refusal> {

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use prost::Message as _;
 use tercet_ledger::old_ends::{End as _, is_recorded, owner_of};
-use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::MAX_GROUPS;
 use tercet_proto::v1;
 use tercet_proto::v1::old_end::{Basis, Record};
-use tercet_storage::{ClosedLog, LogPoint, LogRecord, SegmentLog};
+use tercet_storage::{ClosedLog, LogError, LogPoint, SegmentLog};
 
-use super::salvage::OldLog;
+use super::salvage::{OldLog, describe};
 use crate::epoch::{Epoch, Standing};
 use crate::ledger::{Command, describe_history};
 use crate::raft::runtime::run_blocking;
@@ -28,11 +27,6 @@ const NAMES_BYTES_MAX: usize = 1_024;
 /// Maximum size of one of its records.
 const RECORD_BYTES_MAX: usize = 40;
 
-fn describe(point: LogPoint, read: Option<LogRecord>) -> Record {
-    let digest = read.map(|record| sha256(&record.payload)[..8].to_vec()).unwrap_or_default();
-    Record { term: point.term, index: point.index, digest: digest.into() }
-}
-
 /// The record at an index of a closed log. Its digest is empty if it is encrypted or damaged. None: the log does not hold it.
 #[must_use]
 pub fn record_at(log: &ClosedLog, group: u32, index: u64) -> Option<Record> {
@@ -40,6 +34,33 @@ pub fn record_at(log: &ClosedLog, group: u32, index: u64) -> Option<Record> {
     match log.read(group, index).unwrap_or_default() {
         Some(record) if record.tag == OldLog::TAG_LOST => None,
         read => Some(describe(point, read)),
+    }
+}
+
+/// The record at an index of this node's log. None: it is not known to be committed, or this node cannot get it. A recovery
+/// must not depend on a store that was lost with the city.
+///
+/// # Errors
+/// RECOVERING: the log cannot be read now.
+pub(crate) async fn committed_record(
+    node: &Replica,
+    group: u32,
+    index: u64,
+) -> Result<Option<Record>, Refusal> {
+    let applied = node.group(group).ok().and_then(|running| running.state().ledger().applied());
+    if applied.is_none_or(|(_, applied)| applied < index) {
+        return Ok(None);
+    }
+    let log = node.log().clone();
+    let unreadable = |why: String| Refusal::new(Reason::Recovering, "record_at", why);
+    match run_blocking(move || log.read(group, index..index + 1, 0)).await {
+        Ok(Ok(mut records)) => {
+            Ok(records.pop().map(|record| describe(LogPoint { term: record.term, index }, Some(record))))
+        }
+        Ok(Err(LogError::Rot { .. })) => Ok(None),
+        Ok(Err(error)) if error.is_store_away() => Ok(None),
+        Ok(Err(error)) => Err(unreadable(error.to_string())),
+        Err(_) => Err(unreadable("the node is stopping".to_owned())),
     }
 }
 

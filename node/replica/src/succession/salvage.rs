@@ -47,6 +47,7 @@ pub use self::evidence::Evidence;
 use self::evidence::Holders;
 pub use self::note::Note;
 pub use self::old_log::OldLog;
+pub(super) use self::old_log::describe;
 
 /// A disk failed, or holds what this version cannot read.
 #[derive(Debug, thiserror::Error)]

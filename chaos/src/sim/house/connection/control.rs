@@ -122,8 +122,10 @@ impl Control for Connection {
         })
     }
 
-    fn recovery(&self) -> Reply<'_, v1::Recovery> {
-        self.at_leader(0, (), |desk, ()| async move { abandoned::show(&desk.replica).await }.boxed())
+    fn recovery(&self, request: v1::GetRecoveryRequest) -> Reply<'_, v1::Recovery> {
+        self.at_leader(0, request, |desk, request| {
+            async move { abandoned::answer(&desk.replica, request).await }.boxed()
+        })
     }
 
     fn record_salvage(&self, request: v1::RecordSalvageRequest) -> Reply<'_, v1::AbandonedHistory> {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, source_name};
@@ -15,10 +16,14 @@ use tercet_recovery::guide::histories::{Next, is_challenged, next};
 use super::service::data_dir;
 use super::step::{Shell, Stage, Step, word};
 use crate::common::key_args::KeyArgs;
+use crate::common::offload_args::OffloadArgs;
 use crate::common::output::{counted, printable, utc, warn};
 use crate::common::views::NodeView;
 use crate::recovery::abandoned::{author, data_dirs_in, findings, statements};
 use crate::recovery::ends;
+use crate::recovery::salvage::Given;
+
+const BOOK: &str = "As a clearing-operator, book the lost entries that need no decision.";
 
 /// What the operator has for a salvage.
 pub(super) struct Sources<'a> {
@@ -46,12 +51,12 @@ impl Sources<'_> {
     }
 
     /// Reads where the sources end. Also returns the folders that have any.
-    async fn look(&self, all: &[Abandoned]) -> (Vec<&PathBuf>, Vec<AtHand>) {
+    async fn look(&self, all: &[Abandoned]) -> (Vec<PathBuf>, Vec<AtHand>) {
         let mut folders = Vec::new();
         let mut at_hand = Vec::new();
         for folder in self.folders {
             let found = ends::directories_in(folder, all, &|_| true);
-            folders.extend((!found.is_empty()).then_some(folder));
+            folders.extend((!found.is_empty()).then(|| folder.clone()));
             at_hand.extend(found.into_iter().map(|(_, found)| found));
         }
         // An open history has the backup read in any case, until its report names it.
@@ -68,10 +73,23 @@ impl Sources<'_> {
         }
         (folders, at_hand)
     }
+
+    /// The number of entries that closed histories have missed, as far as the operator's keys and role allow to find them.
+    async fn count_overlooked(&self, client: &Client, all: &[Abandoned], folders: &[PathBuf]) -> u64 {
+        let given = Given { folders, from: self.from, keys: &self.keys.load(), scratch: None };
+        let counted = given.count_overlooked(client, all, &OffloadArgs::from_urls(self.offload)).await;
+        counted.unwrap_or_else(|failure| {
+            warn(&printable(&format!(
+                "the verdict may not cover these sources, so run `tercet salvage --book` on them: {failure}"
+            )));
+            0
+        })
+    }
 }
 
 /// None: no history needs anything.
 pub(super) async fn salvage(
+    client: &Client,
     all: &[Abandoned],
     sources: &Sources<'_>,
     views: &[NodeView],
@@ -81,14 +99,6 @@ pub(super) async fn salvage(
     let unseen =
         at_hand.iter().filter(|source| is_challenged(all, source)).map(|source| source_name(&source.end));
     let unseen = unseen.collect::<Vec<_>>().join(", ");
-    let Some(next) = next(all, &at_hand, !sources.from.is_empty()) else {
-        if !unseen.is_empty() {
-            warn(&printable(&format!(
-                "the verdict does not cover {unseen}. `tercet salvage --book` books what they hold, but the cluster records that only from level 5 on"
-            )));
-        }
-        return None;
-    };
     let (from, keys) = sources.backup_flags();
     let keys = if keys.is_empty() && sources.has_encrypted_directory() { " --key-file FILE" } else { &keys };
     let given =
@@ -97,14 +107,13 @@ pub(super) async fn salvage(
     let salvage = |more: &str| {
         shell.tercet(&format!("salvage{given}{}{keys} --book{more}", flags("--offload", sources.offload)))
     };
+    let Some(next) = next(all, &at_hand, !sources.from.is_empty()) else {
+        let count =
+            if at_hand.is_empty() { 0 } else { sources.count_overlooked(client, all, &folders).await };
+        return (count > 0).then(|| overlooked(count, all, salvage(""), shell));
+    };
     let (name, steps) = match next {
-        Next::Salvage => (
-            "salvage",
-            vec![Step::run(
-                "As a clearing-operator, book the lost entries that need no decision.",
-                salvage(""),
-            )],
-        ),
+        Next::Salvage => ("salvage", vec![Step::run(BOOK, salvage(""))]),
         Next::Decide(history) => {
             let pending = &history.report().first_pending;
             // If nothing waits for --after-target, that flag was given, and the next command needs it again.
@@ -120,12 +129,10 @@ pub(super) async fn salvage(
                 "Confirm that the nodes of {} have not run since these copies were made, and never will.",
                 history.report().unconfirmed.join(", ")
             );
-            (
-                "decide",
-                vec![
-                    Step::run(why, salvage(&format!(" --history {} --final", history.stored.id))).decision(),
-                ],
-            )
+            let confirm = Step::run(why, salvage(&format!(" --history {} --final", history.stored.id)));
+            let why =
+                "If they have run since, copy them again. If nothing newer is left, write the rest off.";
+            ("decide", vec![confirm.decision().or(write_off(history, why, shell))])
         }
         Next::Gather(history) => {
             let mut step = gather(history, sources, views, shell);
@@ -139,6 +146,32 @@ pub(super) async fn salvage(
         open => format!("{} not salvaged", counted(open, "history is", "histories are")),
     };
     Some(Stage { name, summary: format!("{cause}, so acknowledged payments may be missing"), steps })
+}
+
+/// The stage for entries that are missing although every history is closed.
+fn overlooked(count: u64, all: &[Abandoned], salvage: String, shell: &Shell) -> Stage {
+    let mut step = Step::run(BOOK, salvage);
+    if !all.iter().any(|history| history.records_ends) {
+        let why = "To leave some of them out, raise the level first: only then can the cluster record that decision.";
+        step = step.or(vec![Step::run(why, shell.tercet("level raise --to 5")).decision()]);
+    }
+    let summary = format!("the sources hold {} that the cluster lacks", counted(count, "entry", "entries"));
+    Stage { name: "salvage", summary, steps: vec![step] }
+}
+
+/// The steps of a write-off. There are none while entries are undecided.
+fn write_off(history: &Abandoned, why: &str, shell: &Shell) -> Vec<Step> {
+    if history.report().pending > 0 {
+        return Vec::new();
+    }
+    let id = &history.stored.id;
+    let command = shell.tercet(&format!("recovery write-off {id} --reason 'no further source is left'"));
+    shell.approved(
+        |counts| counts.takeover,
+        &format!("write-off-{id}"),
+        "",
+        Step::run(why, command).decision(),
+    )
 }
 
 /// The step that copies the old directories, with the write-off as its alternative.
@@ -165,12 +198,7 @@ fn gather(newest: &Abandoned, sources: &Sources<'_>, views: &[NodeView], shell: 
         "Copy every data directory that is left of {}, or name its folder with --dir. --from names the backup.",
         newest.describe()
     );
-    let id = &newest.stored.id;
-    let write_off = shell.tercet(&format!("recovery write-off {id} --reason 'no further source is left'"));
-    let write_off =
-        Step::run("If no further source is left anywhere, write the rest off.", write_off).decision();
-    let mut write_off = shell.approved(|counts| counts.takeover, &format!("write-off-{id}"), "", write_off);
-    write_off.retain(|_| newest.report().pending == 0);
+    let write_off = write_off(newest, "If no further source is left anywhere, write the rest off.", shell);
     Step { action: "copy", ..Step::run(why, copy) }.or(write_off)
 }
 
@@ -304,15 +332,14 @@ pub(super) fn to_lines(history: &Abandoned) -> Vec<String> {
         );
         lines.extend(findings(report).map(|finding| format!("  {finding}")));
     }
+    // An undecided entry keeps every end open, which says nothing about the sources.
+    let lacks_sources = history.is_open() && history.report().pending == 0;
     let open =
-        history.stored.ends.iter().filter(|end| history.is_open() && end.state() == v1::old_end::State::Open);
+        history.stored.ends.iter().filter(|end| lacks_sources && end.state() == v1::old_end::State::Open);
     let open = Vec::from_iter(open.map(source_name).collect::<BTreeSet<_>>());
     lines.extend(
         (!open.is_empty()).then(|| format!("  not salvaged up to their known ends: {}", open.join(", "))),
     );
-    if history.stored.state() == State::Salvaged && history.report().evidence.is_none() {
-        lines.push("  its sources are known only by their names: if you get a better copy of one, run `tercet salvage --book` on it".to_owned());
-    }
     lines.extend(statements(history).map(|statement| format!("  {statement}")));
     lines
 }

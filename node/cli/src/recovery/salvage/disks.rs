@@ -103,7 +103,7 @@ pub(super) fn expand(named: &[PathBuf], all: &[Abandoned], wanted: &dyn Fn(usize
         let skipped = match Resting::find(dir) {
             Ok(node) => match belongs(&node, all) {
                 Ok(owner) if wanted(owner) => return true,
-                Ok(owner) => format!("it belongs to {}", all[owner].describe()),
+                Ok(owner) => format!("it belongs to {}, which this run does not need", all[owner].describe()),
                 Err(why) => why,
             },
             Err(error @ IdentityError::InUse { .. }) => error.to_string(),

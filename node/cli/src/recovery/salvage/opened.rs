@@ -19,15 +19,24 @@ use crate::common::scratch::{Scratch, ScratchDir};
 pub(super) struct Opened<'a> {
     pub(super) disks: Vec<Disk>,
     pub(super) backups: Vec<Copied>,
+    /// The directories whose logs could not be read, each with its history.
+    pub(super) unreadable: Vec<(usize, String)>,
     /// Where temporary files go, and the directories in which they must not lie.
     parent: Option<&'a Path>,
-    read: &'a [PathBuf],
+    read: Vec<PathBuf>,
     temporary: RefCell<Vec<Box<dyn Any>>>,
 }
 
 impl<'a> Opened<'a> {
-    pub(super) fn new(parent: Option<&'a Path>, read: &'a [PathBuf]) -> Self {
-        Self { disks: Vec::new(), backups: Vec::new(), parent, read, temporary: RefCell::default() }
+    pub(super) fn new(parent: Option<&'a Path>, read: Vec<PathBuf>) -> Self {
+        Self {
+            disks: Vec::new(),
+            backups: Vec::new(),
+            unreadable: Vec::new(),
+            parent,
+            read,
+            temporary: RefCell::default(),
+        }
     }
 
     fn keep(&self, scratch: Scratch) -> Arc<Index> {
@@ -39,7 +48,7 @@ impl<'a> Opened<'a> {
 
 impl Sources for Opened<'_> {
     fn scratch(&self) -> Result<Arc<Index>, Error> {
-        Ok(self.keep(Scratch::new(self.parent, self.read).map_err(Error::other)?))
+        Ok(self.keep(Scratch::new(self.parent, &self.read).map_err(Error::other)?))
     }
 
     fn checkpoint(
@@ -52,7 +61,7 @@ impl Sources for Opened<'_> {
             let found = self.backups[source - self.disks.len()].checkpoint(group, range, self.parent);
             return Ok(found.map_err(Error::other)?.map(|(ledger, scratch)| (ledger, self.keep(scratch))));
         };
-        let dir = ScratchDir::new(self.parent, self.read).map_err(Error::other)?;
+        let dir = ScratchDir::new(self.parent, &self.read).map_err(Error::other)?;
         let found = disk.checkpoint(group, range, &dir.path).unwrap_or_else(|error| {
             notice(&printable(&format!("{}: its checkpoint cannot be used: {error}", disk.name())));
             None

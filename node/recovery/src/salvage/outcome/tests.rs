@@ -66,6 +66,7 @@ fn old(stored: &v1::StoredEntry) -> Old {
         request: None,
         is_behind_gap: false,
         is_unlikely: false,
+        recorded_at_us: 0,
     }
 }
 

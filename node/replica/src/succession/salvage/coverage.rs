@@ -8,15 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use tercet_ledger::old_ends::End as _;
-use tercet_proto::v1::OldEnd;
+use tercet_proto::v1::{OldEnd, old_end};
 use tercet_storage::LogPoint;
 use tercet_storage::mutants::Mutant;
 
-use super::History;
 use super::evidence::Holders;
+use super::old_log::describe;
+use super::{History, SalvageError};
 use crate::epoch::Record;
 use crate::ledger::Ledger;
 use crate::placement::{Class, Watermarks};
+use crate::raft::codec::TAG_PROPOSAL;
 
 /// By voter: the index through which it can have held a log. A voter that is absent may have held everything.
 pub type Held = BTreeMap<u64, u64>;
@@ -68,6 +70,17 @@ impl History<'_> {
     #[must_use]
     pub const fn last(&self) -> LogPoint {
         self.log.last
+    }
+
+    /// The last proposal up to an index. It has its leader's clock, so no other branch has the same one. None: it is lost, or there is none.
+    pub fn last_proposal_through(&self, index: u64) -> Result<Option<old_end::Record>, SalvageError> {
+        for index in (0..=index.min(self.log.last.index)).rev() {
+            let Some(record) = self.log.read(index)? else { break };
+            if record.tag == TAG_PROPOSAL {
+                return Ok(Some(describe(LogPoint { term: record.term, index }, Some(record))));
+            }
+        }
+        Ok(None)
     }
 
     fn was_used_last(&self, end: &OldEnd) -> bool {

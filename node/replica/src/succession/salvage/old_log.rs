@@ -2,10 +2,18 @@
 //!
 //! Invariant: a disk with any damage, a hole or a half-installed copy is read, but proves of no entry that its node lacked it.
 
+use tercet_proto::canonical::sha256;
+use tercet_proto::v1::old_end::Record;
 use tercet_storage::archive::Damage;
-use tercet_storage::{ClosedLog, GroupState, LogPoint};
+use tercet_storage::{ClosedLog, GroupState, LogPoint, LogRecord};
 
 use crate::replica::copy;
+
+/// Describes a record so that it can be compared with that of another log.
+pub(in crate::succession) fn describe(point: LogPoint, read: Option<LogRecord>) -> Record {
+    let digest = read.map(|record| sha256(&record.payload)[..8].to_vec()).unwrap_or_default();
+    Record { term: point.term, index: point.index, digest: digest.into() }
+}
 
 /// The log of one of the lost city's nodes.
 pub struct OldLog {

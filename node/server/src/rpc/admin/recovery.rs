@@ -22,7 +22,7 @@ impl AdminService {
                 |mut leader: AdminClient<Channel>, request| async move { leader.get_recovery(request).await };
             return self.at_leader(&zero, caller, request, send).await;
         }
-        abandoned::show(&self.node).await.map(Response::new).map_err(refuse)
+        abandoned::answer(&self.node, request).await.map(Response::new).map_err(refuse)
     }
 
     pub(in crate::rpc) async fn record_salvage(
