@@ -30,6 +30,8 @@ def append(node, journal, *entries, **how):
 class Operator:
     """Does what the status says. What it knows beyond that is which disks are destroyed."""
 
+    program = TERCET
+
     def __init__(self, dir, stack):
         self.dir, self.stack, self.clusters, self.write_offs, self.may_write_off = dir, stack, [], set(), 0
         self.cluster = self.new_cluster()
@@ -40,7 +42,7 @@ class Operator:
         return self.clusters[-1]
 
     def tercet(self, *words, codes=(0,)):
-        done = subprocess.run([str(TERCET), *map(str, words)], cwd=self.dir, capture_output=True, text=True, timeout=300, check=False)
+        done = subprocess.run([str(self.program), *map(str, words)], cwd=self.dir, capture_output=True, text=True, timeout=300, check=False)
         print("$ tercet", *words, f"\n{done.stderr}exit code {done.returncode}", flush=True)
         assert done.returncode in codes, done
         return done

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 from kit import ALONE, CITY, cases, eventually, grant, only_story, wait_for
 from kit.protocol import GEO
-from kit.recovery import Clerk, append, payment
+from kit.recovery import JOURNALS, Clerk, append, payment
 
 
 def pay(clerk, name, at="a1", **how):
@@ -28,6 +28,19 @@ def put_back(clerk, folder, *names):
         node.kill()
         shutil.rmtree(node.dir)
         shutil.copytree(folder / f"{node.name}.epoch-1", node.dir)
+
+
+def resume_from(clerk, snapshots):
+    clerk.cluster.kill(*CITY)
+    put_back(clerk, snapshots, *CITY)
+    clerk.cluster.revive(*CITY)
+
+
+def pay_in_both_groups(clerk, name):
+    """Thirty payments of 1 in each."""
+    for number in range(30):
+        for journal in JOURNALS:
+            append(clerk.cluster["a1"], journal, payment(f"{name}-{number}", 1))
 
 
 def begin(clerk):
@@ -97,8 +110,7 @@ def city_runs_again(clerk):
     clerk.salvage("--book", code=0)
 
     remote.kill()
-    put_back(clerk, snapshots, *CITY)
-    clerk.cluster.revive(*CITY)
+    resume_from(clerk, snapshots)
     pay(clerk, "later")
     remote.start()
     wait_for("the history is open again", lambda: (now := remote.status()) and now.unsalvaged)
@@ -126,8 +138,8 @@ def leader_survives(clerk):
     assert_finishes(clerk, 10, is_proven=True)
 
 
-def denied_key(clerk):
-    """A recovery is not finished while a key works that the lost history has denied."""
+def begin_with_access_table(clerk):
+    """Returns the flags of its admin, and a function that denies exactly the services that it is given."""
     cluster = clerk.cluster
     cluster.secure()
     begin(clerk)
@@ -140,6 +152,12 @@ def denied_key(clerk):
         clerk.ask("access", "apply", table, *admin)
 
     deny()
+    return admin, deny
+
+
+def denied_key(clerk):
+    """A recovery is not finished while a key works that the lost history has denied."""
+    admin, deny = begin_with_access_table(clerk)
     clerk.cut_off_remote()
     deny("thief")
     clerk.lose_the_city()
@@ -153,6 +171,50 @@ def denied_key(clerk):
     clerk.salvage("--book", code=0)
     assert_finishes(clerk, 0, is_proven=True)
     assert "svc/thief" in clerk.ask("access", "show").stdout
+
+
+def early_denial(clerk):
+    """What resumed snapshots write is lost even where the survivor's log is longer, and even if no journal shows the difference."""
+    _, deny = begin_with_access_table(clerk)
+    snapshots = snapshot(clerk, "snapshots", *CITY)
+    pay_in_both_groups(clerk, "kept")
+    clerk.cut_off_remote()
+    resume_from(clerk, snapshots)
+    deny("thief")
+    clerk.lose_the_city()
+    assert "NO LONGER DENIED: svc/thief" in clerk.ask("salvage", "salvage", "--book", code=6).stderr
+
+
+def branch_in_backup(clerk):
+    """A backup that ends before the disks can still hold payments that they lack."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    snapshots = snapshot(clerk, "snapshots", *CITY)
+    pay(clerk, "backed-up")
+    clerk.backup("run", "--once")
+    resume_from(clerk, snapshots)
+    pay_in_both_groups(clerk, "later")
+    clerk.lose_the_city()
+    clerk.salvage("--book", code=0)
+    assert not clerk.status()["finished"]
+    clerk.may_write_off = 1
+    os.environ["SUDO_USER"] = "li.wei"
+    assert "according to li.wei" in assert_finishes(clerk, 40, is_proven=False)
+
+
+def pattern_left_out(clerk):
+    """A decision about many entries does not extend to those that nobody knew of."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    append(clerk.cluster["a1"], "plain", *(payment(f"pay-{number}", 1) for number in range(201)))
+    snapshot(clerk, "stale", *CITY)
+    pay(clerk, "pay-late")
+    clerk.lose_the_city()
+    clerk.ask("salvage", "stale", "--book", "--leave", "plain:pay-*", "--reason", "paid again", code=6)
+    assert sorted(clerk.salvage("--book")) == [f"plain:pay-late-{number}" for number in range(10)]
+    clerk.salvage("--book", "--accept", "plain:pay-*", "--leave", "plain:pay-late-0", "--reason", "paid again", code=0)
+    clerk.salvage("--book", "--history", clerk.status()["histories"][0]["id"], code=0)
+    assert_finishes(clerk, 9, is_proven=True)
 
 
 def way_back(clerk):
@@ -183,7 +245,7 @@ def machines_from_snapshots(clerk):
 
 
 def earlier_release(clerk):
-    """A report of release 0.4.0 has no ends. It closes a history as a statement, and a later salvage still books what it has missed."""
+    """A report of release 0.4.0 has no ends. It closes a history as a statement, and the status still finds what it has missed."""
     begin(clerk)
     clerk.cut_off_remote()
     pay(clerk, "lost")
@@ -192,11 +254,12 @@ def earlier_release(clerk):
     report = {"sources": [f"{name}.epoch-1" for name in CITY]}
     eventually(lambda: clerk.cluster.leader().client.admin("RecordSalvage", id=history, newest_id=history, report=report))
     assert clerk.ask("recovery", "status", "--dir", "none").stdout.startswith("FINISHED as stated")
-    clerk.salvage("--book", code=0)
+    assert "hold 10 entries that the cluster lacks" in clerk.status()["summary"]
     assert_finishes(clerk, 10, is_proven=True)
 
 
-PLAYED = (copies, late_disk, city_runs_again, survivor_from_copy, leader_survives, denied_key, way_back, machines_from_snapshots, earlier_release)
+PLAYED = (copies, late_disk, city_runs_again, survivor_from_copy, leader_survives, denied_key, early_denial, branch_in_backup)
+PLAYED += (pattern_left_out, way_back, machines_from_snapshots, earlier_release)
 STORIES = {story.__name__: story for story in PLAYED}
 
 

@@ -462,6 +462,11 @@ pub fn mutants(args: &MutantsArgs) -> Result<Verdict> {
         })?;
         match killed {
             Some((seed, violation)) => {
+                each_seed(seed..seed + 1, 1, (simulation, None), |outcome| {
+                    let own = outcome?.outcome.violations;
+                    anyhow::ensure!(own.is_empty(), "seed {seed} fails without {name}, too: {own:?}");
+                    Ok(true)
+                })?;
                 let first = violation.lines().take(2).collect::<Vec<_>>().join(" ");
                 print(format!("{name}: killed after {} seeds ({what}): {first}", seed + 1))?;
             }

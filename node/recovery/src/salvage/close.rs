@@ -125,7 +125,11 @@ impl<'a> Run<'a> {
         report.sources.extend(self.order.has_backup.then(|| BACKUP.to_owned()));
         report.gaps.truncate(REPORTED_MAX);
         report.left = left_out(&self.all[owner], self.branches);
-        report.left.iter_mut().for_each(|left| left.entries.retain(|name| !self.order.accept.contains(name)));
+        for Left { entries, through_us, .. } in &mut report.left {
+            // Whoever accepts the same pattern means the entries that were found later.
+            entries
+                .retain(|name| !self.order.accept.contains(name) || *through_us > 0 && name.ends_with('*'));
+        }
         report
     }
 

@@ -50,6 +50,8 @@ struct Witnesses<'f> {
     survivors: BTreeSet<u64>,
     /// What they can have held at most, as far as their directories were read.
     held: Held,
+    /// Whether the logs contradict these witnesses, so that some of them have gone back.
+    is_doubted: bool,
 }
 
 /// The verdict on one group of one branch.
@@ -283,6 +285,7 @@ impl<'a> Facts<'a> {
                 let counts = |end: &&OldEnd| reached.contains(end) && is_final(end) || is_stated_again(end);
                 return Witnesses {
                     ends: ends.iter().copied().filter(counts).collect(),
+                    is_doubted,
                     ..Default::default()
                 };
             }
@@ -291,6 +294,7 @@ impl<'a> Facts<'a> {
                 ends: ends.clone(),
                 survivors: self.survivors(source, group.group(), weakest),
                 held: held(group, &read),
+                is_doubted,
             }
         };
         groups.iter().map(of_group).collect()
@@ -303,7 +307,13 @@ impl<'a> Facts<'a> {
             .groups
             .iter()
             .zip(witnesses)
-            .map(|(group, (proven, stated))| self.judge_group(branch, group, &proven, &stated))
+            .map(|(group, (mut proven, stated))| {
+                // A restarted survivor could explain the contradiction, but so could the fenced nodes.
+                if stated.is_doubted {
+                    proven.held.clear();
+                }
+                self.judge_group(branch, group, &proven, &stated)
+            })
             .collect()
     }
 
