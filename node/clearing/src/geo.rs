@@ -2,6 +2,7 @@
 //!
 //! Invariant: only a receipt says that the remote site has an entry. So a repetition sends the entry again.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tercet_proto::client::ClientError;
@@ -38,8 +39,14 @@ pub async fn append_geo(
     entry: &v1::Entry,
     anyway: bool,
 ) -> Result<(v1::Receipt, Reach), Failure> {
-    let append =
-        |class| append_named(client, entry.clone(), move |entry| append_as(client, journal, entry, class));
+    // The entry gets another key if its own is taken. A repetition has to use that one.
+    let booked_key = &OnceLock::new();
+    let append = |class| async move {
+        let entry = v1::Entry { key: booked_key.get().unwrap_or(&entry.key).clone(), ..entry.clone() };
+        let receipt = append_named(client, entry, |entry| append_as(client, journal, entry, class)).await?;
+        booked_key.get_or_init(|| receipt.key.clone());
+        Ok(receipt)
+    };
     place(client, append, anyway).await
 }
 
@@ -103,9 +110,11 @@ where
         return Ok((append(DurabilityClass::City).await?, Reach::EverySite));
     }
     let receipt = if anyway {
+        // Class city goes first: an entry that was stored as class geo gets no receipt without the remote site.
+        let in_city = append(DurabilityClass::City).await?;
         match tokio::time::timeout(REMOTE_WAIT, append(DurabilityClass::Geo)).await {
-            Ok(Ok(receipt)) => receipt,
-            _ => append(DurabilityClass::City).await?,
+            Ok(Ok(receipt)) => v1::Receipt { attestation: receipt.attestation, ..in_city },
+            _ => in_city,
         }
     } else {
         append(DurabilityClass::Geo).await.map_err(|error| {

@@ -15,7 +15,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::DurabilityClass;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{Recovery, blocked};
 use crate::sim::cluster::Unmet;
@@ -188,8 +188,6 @@ impl Recovery<'_> {
         self.send(NETTED, &close_entry(1, &date), DurabilityClass::City, PATIENT)
             .await
             .ok_or("blocked: a session is not closed")?;
-        // Until the leader misses the remote site, it takes PREPARED as class geo, and then waits for that site.
-        sleep(Duration::from_secs(3)).await;
         self.prepare().await?;
         self.count("instructed sessions");
         self.told.instructed = self.booked(NETTED).await?.into_iter().map(|(amount, _)| amount).collect();
