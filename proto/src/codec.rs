@@ -12,7 +12,8 @@ use prost::{DecodeError, Message};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-use crate::v1;
+use crate::refusal::Refusal;
+use crate::{census, v1};
 
 /// Initial size of the buffer for a single answer.
 const FIRST_BYTES: usize = 1 << 10;
@@ -64,12 +65,13 @@ where
 /// length.
 pub(crate) struct Detaching<U>(PhantomData<U>);
 
-impl<U: Message + Default> Decoder for Detaching<U> {
+impl<U: Message + Default + 'static> Decoder for Detaching<U> {
     type Item = U;
     type Error = Status;
 
     fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let message = from.copy_to_bytes(from.remaining());
+        census::check::<U>(&message).map_err(Refusal::into_status)?;
         U::decode(message).map(Some).map_err(|error| Status::internal(error.to_string()))
     }
 }

@@ -91,6 +91,7 @@ pub fn to_json<M: Message>(message: &M, message_full_name: &str) -> Result<Strin
 /// Describes an encoded message to people, as protobuf JSON, but with its own bytes in hex. `message_full_name` is its type.
 pub fn describe(message: &[u8], message_full_name: &str) -> Result<Value, JsonError> {
     let failed = |message: String| JsonError::Type { name: message_full_name.to_owned(), message };
+    crate::census::check_named(message_full_name, message).map_err(|refusal| failed(refusal.to_string()))?;
     let dynamic = DynamicMessage::decode(descriptor(message_full_name)?, message);
     let dynamic = dynamic.map_err(|error| failed(error.to_string()))?;
     let mut described = serde_json::to_value(&dynamic).map_err(|error| failed(error.to_string()))?;

@@ -20,6 +20,8 @@
 //! | [`tls`] | mutual TLS: who a process is, and its certificates |
 
 pub mod canonical;
+#[doc(hidden)]
+pub mod census;
 pub mod client;
 mod codec;
 pub mod json;

@@ -12,7 +12,7 @@ use prost::Message;
 use tercet_proto::limits::MAX_MANY_REQUESTS;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_proto::v1;
+use tercet_proto::{census, v1};
 use tonic::{Code, Status};
 
 use super::append::reserve_answer_bytes;
@@ -85,8 +85,10 @@ pub(super) async fn append(
     let mut journals: Vec<(String, usize)> = Vec::new();
     let mut geo = None;
     for encoded in requests {
-        let decoded = v1::AppendRequest::decode(encoded)
-            .map_err(|error| broken_stream(&Status::internal(error.to_string())));
+        let decoded = census::check::<v1::AppendRequest>(&encoded).and_then(|()| {
+            v1::AppendRequest::decode(encoded)
+                .map_err(|error| broken_stream(&Status::internal(error.to_string())))
+        });
         let journal = decoded.as_ref().map_or("", |request| request.journal.as_str());
         match journals.last_mut() {
             Some((last, count)) if last.as_str() == journal => *count += 1,

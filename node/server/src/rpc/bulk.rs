@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use prost::Message;
+use tercet_proto::census;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 pub(super) use tercet_replica::turns::{Place, Turns};
@@ -49,14 +50,18 @@ pub(super) struct Large {
 pub(super) enum Called<T> {
     /// It is its turn.
     Turn(T, Place),
+    /// It is refused without being decoded.
     Shed(Refusal),
     Malformed(prost::DecodeError),
 }
 
 impl Large {
     /// Waits for the message's turn, and decodes it.
-    pub(super) async fn called<T: Message + Default>(self) -> Called<T> {
+    pub(super) async fn called<T: Message + Default + 'static>(self) -> Called<T> {
         self.place.called().await;
+        if let Some(Err(refusal)) = self.kept.as_ref().map(|(bytes, _)| census::check::<T>(bytes)) {
+            return Called::Shed(refusal);
+        }
         match self.kept {
             Some((bytes, _room)) => match T::decode(bytes) {
                 Ok(message) => {
@@ -98,8 +103,8 @@ impl Sieved {
 /// Gives a call with a single message that message, in its turn if it is large.
 ///
 /// # Errors
-/// OVERLOADED, REQUEST_MALFORMED.
-pub(super) async fn in_turn<T: Message + Default>(
+/// OVERLOADED, REQUEST_TOO_LARGE, REQUEST_MALFORMED.
+pub(super) async fn in_turn<T: Message + Default + 'static>(
     request: &mut Request<T>,
 ) -> Result<Option<Place>, Refusal> {
     let Some(large) = Sieved::of(request).and_then(|sieved| sieved.take(0)) else { return Ok(None) };
