@@ -2029,6 +2029,9 @@ pub struct SettlementPlan {
     pub finalise: ::core::option::Option<AppendRequest>,
     #[prost(message, repeated, tag = "9")]
     pub risks: ::prost::alloc::vec::Vec<SettlementRisk>,
+    /// The number of further risks, with which the answer would exceed 4 MiB. Those that block are then listed first.
+    #[prost(uint64, tag = "10")]
+    pub risks_omitted: u64,
 }
 /// Nested message and enum types in `SettlementPlan`.
 pub mod settlement_plan {

@@ -3,6 +3,7 @@
 //! Invariant: the nets of a participant's accounts add up to its position, as the cluster states it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 use futures::{StreamExt, TryStreamExt};
 use tercet_ledger::access::Table;
@@ -43,6 +44,7 @@ pub(super) struct Books<'a> {
     positions: Vec<v1::Position>,
     /// The POSITION accounts by name, each with its participant.
     pub(super) banks: BTreeMap<String, v1::Account>,
+    owners: OnceLock<Owners>,
     /// The SETTLEMENT accounts, in the order in which they were declared.
     pub(super) houses: Vec<v1::Account>,
     /// The INTERNAL accounts by name.
@@ -57,6 +59,15 @@ pub(super) struct Books<'a> {
     pub(super) dry_run: bool,
     /// The access table, once it was needed. None: there is none.
     pub(super) access: OnceCell<Option<Table>>,
+}
+
+/// The participants that have POSITION accounts.
+#[derive(Default)]
+struct Owners {
+    /// By the name that they are declared with: the names of their accounts.
+    accounts: BTreeMap<String, Vec<String>>,
+    /// By the usual spelling: that name.
+    spellings: BTreeMap<String, String>,
 }
 
 pub(super) fn refused(reason: Reason, why: String) -> Failure {
@@ -146,6 +157,7 @@ impl<'a> Books<'a> {
             creation_hash,
             positions,
             banks,
+            owners: OnceLock::new(),
             houses,
             internal,
             restored_seq,
@@ -193,18 +205,31 @@ impl<'a> Books<'a> {
         format!("{} {currency}", format_amount(minor.into(), digits_of(&self.journal, currency)))
     }
 
+    fn owners(&self) -> &Owners {
+        self.owners.get_or_init(|| {
+            let mut owners = Owners::default();
+            for (name, account) in &self.banks {
+                let participant = participant_of(account);
+                owners.accounts.entry(participant.to_owned()).or_default().push(name.clone());
+                owners
+                    .spellings
+                    .entry(bank_name(participant).into_owned())
+                    .or_insert_with(|| participant.to_owned());
+            }
+            owners
+        })
+    }
+
     /// The POSITION accounts of a participant.
     pub(super) fn accounts_of<'b>(&'b self, participant: &'b str) -> impl Iterator<Item = &'b v1::Account> {
-        self.banks.values().filter(move |account| participant_of(account) == participant)
+        self.owners().accounts.get(participant).into_iter().flatten().filter_map(|name| self.banks.get(name))
     }
 
     /// The name under which a bank has its accounts. A name that has accounts of its own stays as it is.
     pub(super) fn participant_named(&self, name: &str) -> String {
-        let mut all = self.banks.values().map(participant_of);
-        let resolved = self.names.participant(name);
-        let found =
-            all.clone().find(|one| *one == name).or_else(|| all.find(|one| bank_name(one) == resolved));
-        found.unwrap_or(name).to_owned()
+        let Owners { accounts, spellings } = self.owners();
+        let other = spellings.get(&*self.names.participant(name)).filter(|_| !accounts.contains_key(name));
+        other.map_or(name, String::as_str).to_owned()
     }
 
     /// Whether two names belong to one participant.
@@ -432,6 +457,7 @@ impl Books<'static> {
             creation_hash: [7; 32],
             positions,
             banks: BTreeMap::new(),
+            owners: OnceLock::new(),
             houses: Vec::new(),
             internal: BTreeMap::new(),
             restored_seq: None,

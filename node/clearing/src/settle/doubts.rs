@@ -2,6 +2,8 @@
 //!
 //! Invariant: the clock raises doubts only; what is booked or refused depends on the journal alone.
 
+use std::collections::BTreeSet;
+
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
@@ -69,13 +71,14 @@ pub(super) fn of_payouts<'a>(
     (payees, own_currency, date): (impl Iterator<Item = &'a str>, &str, &str),
     found: &mut Findings,
 ) {
-    let (stopped, own) = (books.stopped(), books.session.number);
+    let stopped: BTreeSet<_> =
+        books.stopped().into_iter().map(|bank| books.names.participant(bank)).collect();
+    let own = books.session.number;
     for bank in payees {
-        let is_stopped =
-            stopped.iter().any(|other| books.names.participant(other) == books.names.participant(bank));
+        let is_stopped = stopped.contains(&books.names.participant(bank));
         let (name, before) = (quote(bank), found.risks.0.len());
         for Item { session, currency, net, standing, .. } in
-            exposure.of_bank(books, bank).into_iter().filter(|item| item.net < 0)
+            exposure.of_bank(books, bank).iter().filter(|item| item.net < 0)
         {
             let debt = books.money(-net, currency);
             let finding = match standing {

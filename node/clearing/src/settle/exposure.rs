@@ -2,6 +2,8 @@
 //!
 //! Invariant: each debt has one figure. Until others cover it, that is the bank's position, and afterwards what the record leaves unpaid.
 
+use std::ops::Range;
+
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -60,6 +62,7 @@ pub struct Item {
 /// The open amounts of all participants.
 #[derive(Debug, Default)]
 pub(super) struct Exposure {
+    /// Sorted by participant.
     pub(super) items: Vec<Item>,
     /// What is wrong with the records that the amounts come from.
     pub(super) found: Findings,
@@ -95,6 +98,7 @@ impl Exposure {
                 .for_each(|why| _ = exposure.found.risks.add(Cause::SuspectRecord, why.clone()));
         }
         exposure.items.retain(|item| item.net != 0);
+        exposure.items.sort_by(|one, other| one.participant.cmp(&other.participant));
         exposure
     }
 
@@ -136,6 +140,7 @@ impl Exposure {
                 exposure.compare(books, (account, code), balance).await?;
             }
         }
+        exposure.items.retain(|item| item.net != 0);
         Ok(exposure)
     }
 
@@ -150,7 +155,8 @@ impl Exposure {
             item.standing == Standing::Covered
                 && (&*item.name, &*item.currency) == (&account[CLAIM.len()..], currency)
         };
-        let mut debts: Vec<&mut Item> = self.items.iter_mut().filter(is_own).collect();
+        let own = self.positions_of(books, &account[CLAIM.len()..]);
+        let mut debts: Vec<&mut Item> = self.items[own].iter_mut().filter(is_own).collect();
         let total = |debts: &[&mut Item]| debts.iter().map(|item| item.net).sum::<i128>();
         if balance > total(&debts) {
             let mut left = Box::pin(written_off(books, account, currency)).await?.max(0);
@@ -167,14 +173,18 @@ impl Exposure {
             );
             self.found.doubts.add(Cause::SuspectRecord, why);
         }
-        self.items.retain(|item| item.net != 0);
         Ok(())
     }
 
     /// The amounts of the participant to which a name belongs.
-    pub(super) fn of_bank(&self, books: &Books<'_>, bank: &str) -> Vec<&Item> {
-        let participant = books.names.participant(bank);
-        self.items.iter().filter(|item| item.participant == participant).collect()
+    pub(super) fn of_bank(&self, books: &Books<'_>, bank: &str) -> &[Item] {
+        &self.items[self.positions_of(books, bank)]
+    }
+
+    fn positions_of(&self, books: &Books<'_>, bank: &str) -> Range<usize> {
+        let participant = &*books.names.participant(bank);
+        let first = self.items.partition_point(|item| item.participant.as_str() < participant);
+        first..self.items.partition_point(|item| item.participant.as_str() <= participant)
     }
 
     /// Whether a bank owes anything that others have covered.

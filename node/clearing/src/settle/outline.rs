@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use tercet_proto::limits::MAX_REFERENCE_CHARS;
+use prost::Message as _;
+use tercet_proto::limits::{MAX_REFERENCE_CHARS, MAX_RESPONSE_BYTES};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
@@ -65,7 +66,7 @@ pub async fn outline(
         let participant = books.banks.get(&account).map_or("", participant_of).to_owned();
         v1::settlement_plan::Net { account, participant, net: net.to_string() }
     };
-    Ok(v1::SettlementPlan {
+    let plan = v1::SettlementPlan {
         session: Some(books.session.clone()),
         currency: currency.clone(),
         stage: stage.into(),
@@ -75,7 +76,22 @@ pub async fn outline(
         prepare,
         finalise,
         risks,
-    })
+        risks_omitted: 0,
+    };
+    Ok(fit_into(plan, MAX_RESPONSE_BYTES))
+}
+
+/// Leaves risks out until the plan has at most this size. If any risk blocks, the plan keeps one that does.
+fn fit_into(mut plan: v1::SettlementPlan, bytes_max: usize) -> v1::SettlementPlan {
+    let mut bytes = plan.encoded_len();
+    if bytes > bytes_max {
+        plan.risks.sort_by_key(|risk| !risk.blocks);
+    }
+    while bytes > bytes_max && plan.risks.len() > 1 {
+        bytes -= plan.risks.pop().map_or(0, |risk| risk.encoded_len());
+        plan.risks_omitted += 1;
+    }
+    plan
 }
 
 /// The entries of FINAL, under keys that are free. A key that is taken would be refused, or replay a FINAL that was retracted.
@@ -160,4 +176,22 @@ async fn of_programs(
         found.doubts.add(Cause::AccountsUnchecked, why).of(bank);
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_that_is_too_large_keeps_what_blocks_and_counts_the_rest() {
+        let risk =
+            |at| v1::SettlementRisk { blocks: at == 99, message: "x".repeat(100), ..Default::default() };
+        let plan = v1::SettlementPlan { risks: (0..100).map(risk).collect(), ..Default::default() };
+        assert_eq!(fit_into(plan.clone(), plan.encoded_len()), plan);
+        for bytes_max in [0, 5_000, plan.encoded_len() - 1] {
+            let fitted = fit_into(plan.clone(), bytes_max);
+            assert!(fitted.risks[0].blocks && fitted.encoded_len() <= bytes_max.max(110));
+            assert_eq!(fitted.risks.len() as u64 + fitted.risks_omitted, 100);
+        }
+    }
 }

@@ -1,8 +1,9 @@
 //! PlanSettlement: runs the planning of `tercet settle` in the node, on the node's own reads.
 //!
-//! Invariant: nothing is appended. The caller's right to read the journal was checked, and its share of threads and memory is used.
+//! Invariants: nothing is appended; the caller's right to read the journal was checked, and its share of threads and memory is used; no
+//! other task waits for a plan's computation.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future};
@@ -12,6 +13,8 @@ use tercet_proto::client::{ClientError, Found, Statement};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_replica::blocking::{half_of_cores, wait_for};
+use tokio::sync::Semaphore;
 use tonic::Status;
 
 use crate::controller::access;
@@ -23,6 +26,9 @@ use crate::requests::asker::Asker;
 use crate::requests::question::Asks;
 use crate::requests::{entries, statement};
 
+/// Limits how many plans are made at once. Each takes a thread, and has all declared accounts of its journal in memory.
+static PLANS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(half_of_cores()));
+
 pub(super) async fn plan(
     node: &Arc<Node>,
     asker: Asker,
@@ -30,9 +36,12 @@ pub(super) async fn plan(
 ) -> Result<(v1::SettlementPlan, Option<Held>), Refusal> {
     node.ensure_level(CLEARING_RULES, "")?;
     let local = Local { node, asker };
-    let plan = Box::pin(settle::outline(Context { journals: &local, host: &local }, request))
-        .await
-        .map_err(refusal_of)?;
+    let turn = PLANS.acquire().await;
+    let mut planning = Box::pin(settle::outline(Context { journals: &local, host: &local }, request));
+    // It computes between its reads. `Asker::work` would hold the turn that those reads need.
+    let plan =
+        future::poll_fn(|context| wait_for(|| planning.poll_unpin(context))).await.map_err(refusal_of)?;
+    drop(turn);
     let held = local.asker.room(plan.encoded_len()).await?;
     Ok((plan, held))
 }
