@@ -121,6 +121,8 @@ pub use day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part
 pub use days::{Booking, PositionRow, Session, SessionRecord};
 pub use journal::{Head, JOURNALS_AT_ONCE, Journal};
 pub use lookalikes::{NamesInFlight, Screened};
+#[doc(hidden)]
+pub use marks::IndexedEntries;
 pub use marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
 pub use names::{Name, NameKind, names_of};
 pub use operations::{Operation, Operations, Preference};

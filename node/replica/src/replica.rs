@@ -81,9 +81,8 @@ use crate::keys::lost_tables;
 use crate::ledger::{Ledger, Operation};
 use crate::placement::{Budget, Electorate, Policy};
 use crate::proof::ProofSink;
-use crate::raft::burden::Burden;
 use crate::raft::electorate;
-use crate::raft::group::{Group, GroupError};
+use crate::raft::group::{Group, GroupError, Shared};
 use crate::raft::network::transport::Transport;
 use crate::raft::params::GroupParams;
 use crate::room::DiskRoom;
@@ -216,12 +215,12 @@ impl Replica {
             ledgers.values().for_each(|ledger| ledger.keep_fates());
         }
         params.index.tables().inspect(|files| tables::allow(files, topology.kept_level()));
-        let (mut standings, burden) = (Vec::new(), Arc::<Burden>::default());
+        let (mut standings, shared) = (Vec::new(), Shared::default());
         for group in 0..topology.cluster.groups {
             standings.push(match held_by(&epoch) {
                 Some(held) => Standing::Held(held),
                 None => {
-                    begin(params.of_group(group, &topology), ledgers.remove(&group), burden.clone()).await?
+                    begin(params.of_group(group, &topology), ledgers.remove(&group), shared.clone()).await?
                 }
             });
         }
@@ -231,7 +230,7 @@ impl Replica {
             topology,
             params,
             epochs: Epochs::new(epochs),
-            groups: Groups::sharing(standings, burden),
+            groups: Groups::sharing(standings, shared),
             started: Instant::now(),
             leaving: watch::Sender::new(false),
             scrubbed: watch::Sender::default(),
@@ -384,7 +383,7 @@ impl Replica {
         self.stop_groups(&Held { reason: Reason::Recovering, why }).await;
         for group in 0..self.groups.count() {
             let _one_at_a_time = self.groups.starting(group).await;
-            self.groups.let_go(group, begin(self.params_of(group), None, self.groups.burden.clone()).await?);
+            self.groups.let_go(group, begin(self.params_of(group), None, self.groups.shared.clone()).await?);
         }
         Ok(())
     }
@@ -454,7 +453,7 @@ impl Replica {
 async fn begin(
     params: GroupParams,
     restored: Option<Box<Ledger>>,
-    burden: Arc<Burden>,
+    shared: Shared,
 ) -> Result<Standing, GroupError> {
     let (log, index, group) = (params.log.clone(), params.index.clone(), params.group);
     let is_lost = || lost_tables(&index, group).is_some();
@@ -470,7 +469,7 @@ async fn begin(
     }
     let lacked_unit = repair::units::damaged(&log, group).is_some();
     let lacks_unit = || lacked_unit || repair::units::damaged(&log, group).is_some();
-    match Group::start_boxed(params, restored, burden).await {
+    match Group::start_boxed(params, restored, shared).await {
         Ok(running) => Ok(Standing::Running(running)),
         Err(error) if log.is_damaged(group) || is_lost() || lacks_unit() => {
             tracing::warn!(group, %error, "the start has found rot");

@@ -4,6 +4,8 @@
 //! Invariants: a journal's marks are consecutive by sequence number (one mark's `first_seq + count` is the next one's `first_seq`)
 //! and ascending by log index; a mark never changes once its proposal has been applied.
 
+mod indexed;
+
 use std::sync::Arc;
 
 use tercet_proto::canonical::{
@@ -12,6 +14,7 @@ use tercet_proto::canonical::{
 use tercet_proto::v1;
 use tercet_storage::table::MarkRow;
 
+pub use self::indexed::IndexedEntries;
 use super::command::{CommandView, Commands, Entries, ProposalView};
 use super::days::Booking;
 use super::keys::{Keys, Stage};
@@ -65,6 +68,17 @@ impl Mark {
         let bookings = self.bookings.as_deref().unwrap_or_default();
         let at = bookings.partition_point(|(from, _)| *from <= position);
         at.checked_sub(1).map_or(Booking::PLAIN, |at| bookings[at].1)
+    }
+
+    fn unhashed<'p>(&self, position: u32, entry: EntryView<'p>, author: &'p str) -> Unhashed<'p> {
+        Unhashed {
+            seq: self.first_seq + u64::from(position),
+            entry,
+            recorded_at_us: self.recorded_at_us,
+            booking: self.booking_of(position),
+            result: self.result_of(position),
+            author,
+        }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -449,7 +463,27 @@ pub struct Unhashed<'p> {
     pub author: &'p str,
 }
 
-impl Unhashed<'_> {
+impl<'p> Unhashed<'p> {
+    fn hashed(self, asked: v1::DurabilityClass, chain_before: &Hash) -> StoredView<'p> {
+        let Self { seq, entry, recorded_at_us, booking, result, author } = self;
+        let hasher = entry.hasher();
+        let content_hash = hasher.content_hash();
+        let entry_hash = hasher.entry_hash(&self.store_part());
+        let chain_hash = chain(chain_before, &entry_hash);
+        StoredView {
+            seq,
+            entry,
+            asked,
+            recorded_at_us,
+            booking,
+            result,
+            author,
+            content_hash,
+            entry_hash,
+            chain_hash,
+        }
+    }
+
     /// Its store part.
     #[must_use]
     pub fn store_part(&self) -> StorePart {
@@ -491,14 +525,7 @@ impl<'p> MarkEntries<'p> {
     }
 
     fn next_unhashed(&mut self) -> Option<Result<Unhashed<'p>, LedgerError>> {
-        Some(self.next_view()?.map(|(position, entry)| Unhashed {
-            seq: self.mark.first_seq + u64::from(position),
-            entry,
-            recorded_at_us: self.mark.recorded_at_us,
-            booking: self.mark.booking_of(position),
-            result: self.mark.result_of(position),
-            author: self.author,
-        }))
+        Some(self.next_view()?.map(|(position, entry)| self.mark.unhashed(position, entry, self.author)))
     }
 }
 
@@ -506,25 +533,7 @@ impl<'p> Iterator for MarkEntries<'p> {
     type Item = Result<StoredView<'p>, LedgerError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let Unhashed { seq, entry, recorded_at_us, booking, result, author } = match self.next_unhashed()? {
-            Ok(next) => next,
-            Err(error) => return Some(Err(error)),
-        };
-        let hasher = entry.hasher();
-        let content_hash = hasher.content_hash();
-        let entry_hash = hasher.entry_hash(&store_part(seq, recorded_at_us, booking.session, result, author));
-        self.chain = chain(&self.chain, &entry_hash);
-        Some(Ok(StoredView {
-            seq,
-            entry,
-            asked: self.asked,
-            recorded_at_us,
-            booking,
-            result,
-            author,
-            content_hash,
-            entry_hash,
-            chain_hash: self.chain,
-        }))
+        let stored = self.next_unhashed()?.map(|next| next.hashed(self.asked, &self.chain));
+        Some(stored.inspect(|stored| self.chain = stored.chain_hash))
     }
 }

@@ -17,6 +17,7 @@ mod proof;
 mod quorum;
 mod reach;
 mod read;
+mod recent;
 mod record_placed;
 mod regime;
 mod seats;
@@ -43,6 +44,7 @@ pub use leadership::Leadership;
 use lookup::Lookup;
 pub use membership::{MemberChange, Members};
 pub use read::NoReadPoint;
+use recent::RecentProposals;
 pub use regime::RegimeNote;
 use seats::Seats;
 use standing::Contact;
@@ -105,6 +107,13 @@ pub enum IndexFit {
     Unreadable,
 }
 
+/// What all groups of a node have in common.
+#[derive(Clone, Default)]
+pub(crate) struct Shared {
+    pub(crate) burden: Arc<Burden>,
+    recent: Arc<RecentProposals>,
+}
+
 /// A running group.
 pub struct Group {
     params: GroupParams,
@@ -118,6 +127,7 @@ pub struct Group {
     compared: Compared,
     intake: Intake,
     lookup: Arc<Lookup>,
+    pub(crate) recent: Arc<RecentProposals>,
     /// A membership without this node, as reported by other nodes.
     removal: Mutex<Option<quorum::Removal>>,
     /// The node is stopping: it must not become the leader any more.
@@ -204,7 +214,7 @@ impl Group {
     /// # Errors
     /// The state cannot be restored, or openraft does not start.
     pub async fn start(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Arc<Self>, GroupError> {
-        Self::start_boxed(params, restored, Arc::default()).await
+        Self::start_boxed(params, restored, Shared::default()).await
     }
 
     /// Like [`Group::start`], for one of a node's groups. Keeps openraft's core out of the callers' crates (docs/contributors/architecture.md, "Build time").
@@ -212,15 +222,15 @@ impl Group {
     pub(crate) fn start_boxed(
         params: GroupParams,
         restored: Option<Box<Ledger>>,
-        burden: Arc<Burden>,
+        shared: Shared,
     ) -> BoxFuture<'static, Result<Arc<Self>, GroupError>> {
-        Box::pin(Self::start_raft(params, restored, burden))
+        Box::pin(Self::start_raft(params, restored, shared))
     }
 
     async fn start_raft(
         params: GroupParams,
         restored: Option<Box<Ledger>>,
-        burden: Arc<Burden>,
+        Shared { burden, recent }: Shared,
     ) -> Result<Arc<Self>, GroupError> {
         let group = params.group;
         let (flushes, flushed) = watch_flushes(&params.log);
@@ -333,6 +343,7 @@ impl Group {
             compared: Compared::default(),
             intake: Intake::new(),
             lookup,
+            recent,
             removal: Mutex::default(),
             leaving: AtomicBool::new(false),
             asked_term: AtomicU64::new(0),

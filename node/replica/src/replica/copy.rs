@@ -276,7 +276,7 @@ pub(super) async fn install(arrived: Box<Arrived>) {
     let what = format!("{total_files} files with {total_bytes} bytes{reused}, in {seconds:.1} s");
     attempt
         .event("copy_installed", &format!("has copied its files through entry {index} from {from}: {what}"));
-    match Group::start_boxed(replica.params_of(group), None, replica.groups.burden.clone()).await {
+    match Group::start_boxed(replica.params_of(group), None, replica.groups.shared.clone()).await {
         Ok(started) if replica.groups.replace_quarantined(group, Standing::Running(started.clone())) => {}
         Ok(started) => started.shutdown().await,
         Err(error) => tracing::warn!(group, %error, "the group does not start after its copy"),

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tercet_proto::canonical::Hash;
@@ -12,8 +13,11 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 
 use super::not_read;
-use crate::ledger::{Mark, Unhashed, entries_of};
+use crate::ledger::{IndexedEntries, LedgerError, Mark, Unhashed, entries_of};
 use crate::raft::group::Group;
+
+/// A reader of at most one in so many entries of a proposal gets them by their positions.
+const SPARSE: u64 = 64;
 
 pub(crate) fn internal(why: impl std::fmt::Display) -> Refusal {
     Refusal::new(Reason::Internal, "", why.to_string())
@@ -38,6 +42,24 @@ pub(crate) fn proposal_at(group: &Group, mark: Mark) -> Result<(Mark, Bytes), Re
     let bytes = group.proposal_bytes(mark.log_index).map_err(|error| not_read(&error))?;
     let bytes = bytes.ok_or_else(|| internal(format!("the log lacks index {}", mark.log_index)))?;
     Ok((mark, bytes))
+}
+
+/// The entries of a proposal for random access, if only few of them are `wanted`. It may wait for a store.
+pub(crate) fn indexed(
+    group: &Group,
+    journal: &str,
+    mark: &Mark,
+    wanted: u64,
+) -> Result<Option<Arc<IndexedEntries>>, Refusal> {
+    if wanted * SPARSE > u64::from(mark.count) {
+        return Ok(None);
+    }
+    if let Some(known) = group.recent.get(mark) {
+        return Ok(Some(known));
+    }
+    let (mark, bytes) = proposal_at(group, mark.clone())?;
+    let entries = IndexedEntries::new(&mark, bytes, journal).map_err(internal)?;
+    Ok(Some(group.recent.insert(&mark, entries)))
 }
 
 /// The chain hash after the entry `seq`, which is not 0.
@@ -100,33 +122,60 @@ impl<'a> Cursor<'a> {
         ranges: &mut Ranges,
         take: impl FnMut(&Unhashed<'_>) -> bool,
     ) -> Result<(), Refusal> {
-        let Self { group, journal, opened } = self;
-        let fetch = |seq| {
-            let known = opened.take().filter(|(mark, _)| (mark.first_seq..=mark.last_seq()).contains(&seq));
-            Ok(opened.insert(known.map_or_else(|| proposal(group, journal, seq), Ok)?).clone())
-        };
-        each_fetched(journal, ranges, fetch, take)
+        let Self { group, journal, .. } = *self;
+        self.each_located(ranges, |seq| mark(group, journal, seq), take)
+    }
+
+    /// [`Cursor::each_of`] with the caller's way to `locate` an entry. Each proposal is fetched and walked once at most.
+    pub(crate) fn each_located(
+        &mut self,
+        ranges: &mut Ranges,
+        locate: impl Fn(u64) -> Result<Mark, Refusal>,
+        mut take: impl FnMut(&Unhashed<'_>) -> bool,
+    ) -> Result<(), Refusal> {
+        let mut wants_more = true;
+        while let Some(seq) = ranges.front().map(|first| *first.start()).filter(|_| wants_more) {
+            let opened = match self.opened.take() {
+                Some((mark, bytes)) if (mark.first_seq..=mark.last_seq()).contains(&seq) => (mark, bytes),
+                _ => {
+                    let mark = locate(seq)?;
+                    if let Some(entries) =
+                        indexed(self.group, self.journal, &mark, count_within(ranges, &mark))?
+                    {
+                        wants_more = pass_on(ranges, &mark, |seq| entries.unhashed(seq), &mut take)?;
+                        continue;
+                    }
+                    proposal_at(self.group, mark)?
+                }
+            };
+            let (mark, bytes) = &*self.opened.insert(opened);
+            let mut entries = entries_of(mark, bytes, self.journal).map_err(internal)?;
+            wants_more = pass_on(ranges, mark, |seq| entries.unhashed_at(seq), &mut take)?;
+        }
+        Ok(())
     }
 }
 
-/// [`Cursor::each_of`] with the caller's way to `fetch` the proposal of an entry. Each proposal is fetched and walked once.
-pub(crate) fn each_fetched(
-    journal: &str,
+/// How many entries the ranges have that begin within a mark. A run that goes on behind it counts whole, up to the size of the mark.
+fn count_within(ranges: &Ranges, mark: &Mark) -> u64 {
+    let within = ranges.iter().take_while(|range| *range.start() <= mark.last_seq());
+    within.map(|range| (range.end() - range.start()).min(mark.count.into()) + 1).sum()
+}
+
+/// Passes the entries of `ranges` that lie within a mark to `take`, and removes them. Returns whether `take` wants more.
+fn pass_on<'p>(
     ranges: &mut Ranges,
-    mut fetch: impl FnMut(u64) -> Result<(Mark, Bytes), Refusal>,
-    mut take: impl FnMut(&Unhashed<'_>) -> bool,
-) -> Result<(), Refusal> {
-    while let Some(first) = ranges.front() {
-        let (mark, bytes) = fetch(*first.start())?;
-        let mut entries = entries_of(&mark, &bytes, journal).map_err(internal)?;
-        while let Some(range) = ranges.front_mut().filter(|range| *range.start() <= mark.last_seq()) {
-            let stored = entries.unhashed_at(*range.start()).map_err(internal)?;
-            *range = stored.seq + 1..=*range.end();
-            ranges.pop_front_if(|range| range.start() > range.end());
-            if !take(&stored) {
-                return Ok(());
-            }
+    mark: &Mark,
+    mut read: impl FnMut(u64) -> Result<Unhashed<'p>, LedgerError>,
+    take: &mut impl FnMut(&Unhashed<'_>) -> bool,
+) -> Result<bool, Refusal> {
+    while let Some(range) = ranges.front_mut().filter(|range| *range.start() <= mark.last_seq()) {
+        let stored = read(*range.start()).map_err(internal)?;
+        *range = stored.seq + 1..=*range.end();
+        ranges.pop_front_if(|range| range.start() > range.end());
+        if !take(&stored) {
+            return Ok(false);
         }
     }
-    Ok(())
+    Ok(true)
 }

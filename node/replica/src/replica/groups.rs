@@ -10,8 +10,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 
 use crate::epoch::{self, Standing as InEpoch};
-use crate::raft::burden::Burden;
-use crate::raft::group::Group;
+use crate::raft::group::{Group, Shared};
 use crate::raft::runtime::watch;
 
 /// The state of a group on this node.
@@ -78,24 +77,24 @@ pub struct Groups {
     /// The last repair of each group in this run, as text.
     repairs: Mutex<BTreeMap<u32, String>>,
     starts: Vec<tokio::sync::Mutex<()>>,
-    pub(super) burden: Arc<Burden>,
+    pub(super) shared: Shared,
 }
 
 impl Groups {
     /// The groups 0, 1, 2 ... with their initial states.
     #[must_use]
     pub fn new(standings: Vec<Standing>) -> Self {
-        Self::sharing(standings, Arc::default())
+        Self::sharing(standings, Shared::default())
     }
 
-    /// The same for groups that were started with `burden`.
-    pub(super) fn sharing(standings: Vec<Standing>, burden: Arc<Burden>) -> Self {
+    /// The same for groups that were started with `shared`.
+    pub(super) fn sharing(standings: Vec<Standing>, shared: Shared) -> Self {
         let starts = standings.iter().map(|_| tokio::sync::Mutex::new(())).collect();
         Self {
             slots: standings.into_iter().map(watch::Sender::new).collect(),
             repairs: Mutex::default(),
             starts,
-            burden,
+            shared,
         }
     }
 

@@ -116,7 +116,7 @@ async fn watch(replica: &Replica, peers: &Transport, node: u64) {
             continue;
         }
         // Work on large proposals delays probes as it delays heartbeats.
-        let extension = || replica.groups.burden.extension();
+        let extension = || replica.groups.shared.burden.extension();
         let ask = |padding: &'static [u8]| async move {
             let answer = timeout(lease * 5 + extension(), peers.probe(node, padding)).await;
             // TCP would hold the next probe back behind this one.

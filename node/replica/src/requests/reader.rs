@@ -1,7 +1,7 @@
 //! Reads entries by position: finds the proposal in the log through the journal's marks, and decodes its entries.
 //!
-//! Invariants: it returns nothing above the given head; hashes are recomputed from the
-//! stored bytes, never cached.
+//! Invariants: it returns nothing above the given head; the hashes of a run of entries are recomputed from the stored bytes, so
+//! a verification sees the disk. Single entries of a large proposal may come from memory.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ use crate::ledger::{
 use crate::placement::{Class, Watermarks};
 use crate::raft::group::Group;
 use crate::raft::runtime::run_blocking_in_turn;
-use crate::replica::cursor::{self, internal};
+use crate::replica::cursor::{self, Cursor, internal};
 
 /// The data of an existing entry that a receipt needs.
 pub struct Original {
@@ -158,12 +158,17 @@ impl<'a> Reader<'a> {
 
     /// The proposal that holds the entry `seq`.
     fn proposal(&self, seq: u64) -> Result<(Mark, bytes::Bytes), Refusal> {
+        cursor::proposal_at(self.group, self.mark(seq)?)
+    }
+
+    /// Where the entry `seq` lies, if this reader may fetch it.
+    fn mark(&self, seq: u64) -> Result<Mark, Refusal> {
         let mark = cursor::mark(self.group, self.journal, seq)?;
         if let Some(needs_store) = self.needs_store.filter(|_| self.group.is_offloaded(mark.log_index)) {
             needs_store.store(true, Ordering::Relaxed);
             return Err(offloaded());
         }
-        cursor::proposal_at(self.group, mark)
+        Ok(mark)
     }
 
     /// The entries from `from` through `to` that are in the proposal of entry `from`: at least that entry, if it exists.
@@ -339,7 +344,7 @@ impl<'a> Reader<'a> {
         let mut ranges = cursor::ranges_of(by_target.clone().map(|links| links[0].0));
         let take =
             |stored: &Unhashed<'_>| by_target.next().into_iter().flatten().all(|(_, at)| take(*at, stored));
-        cursor::each_fetched(self.journal, &mut ranges, |seq| self.proposal(seq), take)
+        Cursor::new(self.group, self.journal).each_located(&mut ranges, |seq| self.mark(seq), take)
     }
 
     /// Whether the entry with this key has to be read from an offload store.
@@ -385,8 +390,15 @@ impl<'a> Reader<'a> {
     ) -> Result<(), Refusal> {
         let mut rest = seqs;
         while let Some(first) = rest.first() {
-            let (mark, bytes) = self.proposal(*first)?;
+            let mark = self.mark(*first)?;
             let (here, behind) = rest.split_at(rest.partition_point(|seq| *seq <= mark.last_seq()));
+            rest = behind;
+            if let Some(entries) = cursor::indexed(self.group, self.journal, &mark, here.len() as u64)? {
+                here.iter()
+                    .try_for_each(|seq| take(mark.log_index, entries.stored(*seq).map_err(internal)?))?;
+                continue;
+            }
+            let (mark, bytes) = cursor::proposal_at(self.group, mark)?;
             let mut wanted = here.iter().peekable();
             for stored in entries_of(&mark, &bytes, self.journal).map_err(internal)? {
                 let stored = stored.map_err(internal)?;
@@ -400,7 +412,6 @@ impl<'a> Reader<'a> {
             if let Some(seq) = wanted.next() {
                 return Err(internal(format!("the proposal at index {} lacks entry {seq}", mark.log_index)));
             }
-            rest = behind;
         }
         Ok(())
     }
@@ -423,6 +434,11 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// As [`Reader::chunk`].
     pub fn entry(&self, seq: u64) -> Result<v1::StoredEntry, Refusal> {
-        self.chunk(seq, seq)?.pop().ok_or_else(|| internal("an empty chunk"))
+        let mut found = v1::StoredEntry::default();
+        self.look_up(&[seq], |_, stored| {
+            found = stored.to_proto();
+            Ok(())
+        })?;
+        Ok(found)
     }
 }

@@ -391,7 +391,13 @@ pub struct Entries<'a> {
     left: u32,
 }
 
-impl Entries<'_> {
+impl<'a> Entries<'a> {
+    /// Skips the next entry like [`Entries::pass`], and returns its bytes.
+    pub(in crate::ledger) fn next_bytes(&mut self) -> Option<Result<&'a [u8], CanonicalError>> {
+        let before = self.rest;
+        Some(self.pass()?.map(|()| &before[..before.len() - self.rest.len()]))
+    }
+
     /// Skips the next entry without decoding it.
     pub(in crate::ledger) fn pass(&mut self) -> Option<Result<(), CanonicalError>> {
         self.left = self.left.checked_sub(1)?;

@@ -141,7 +141,7 @@ async fn bring_back(replica: &Arc<Replica>, group: u32) -> bool {
         drop(tokio::time::timeout(UNIT_PATIENCE, until_a_store_answers(replica, group)).await);
         return true;
     }
-    match Group::start_boxed(replica.params_of(group), Some(ledger), replica.groups.burden.clone()).await {
+    match Group::start_boxed(replica.params_of(group), Some(ledger), replica.groups.shared.clone()).await {
         Ok(running) => {
             if !replica.groups.replace_quarantined(group, Standing::Running(running.clone())) {
                 // The whole node no longer takes part, or a takeover was faster.

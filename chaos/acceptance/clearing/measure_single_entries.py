@@ -1,0 +1,48 @@
+"""Measures the leader's CPU time for one hold of a batch of 8,000, as a multiple of that for a hold that came alone.
+
+    TERCET_BIN=target/release/tercet python chaos/acceptance measure_single_entries [ROUNDS]
+
+Each round reserves new holds in both ways. Then it posts, asks for and repeats some of each kind, one at a time and in random order.
+"""
+
+import random
+import statistics
+import sys
+import uuid
+from functools import partial
+
+from kit import Cluster, eventually
+from kit.protocol import HOLD, POST
+from kit.recovery import append, payment
+
+BATCH, CALLS = 8_000, 500
+
+
+def reserve(node, count):
+    holds = [payment(uuid.uuid4().hex, kind=HOLD, uetr=uuid.uuid4().int) for _ in range(count)]
+    return list(zip(holds, append(node, "j", *holds), strict=True))
+
+
+def cpu_seconds(node, call, holds):
+    before = node.cpu_seconds()
+    for hold, receipt in holds:
+        call(hold, receipt)
+    return node.cpu_seconds() - before
+
+
+def trial(dir):
+    with Cluster(dir) as cluster:
+        node = cluster.leader()
+        eventually(partial(node.client.create_journal, "j"))
+        calls = {
+            "POST": lambda hold, receipt: append(node, "j", payment(f"post-{hold['key']}", kind=POST, target=receipt)),
+            "enquiry": lambda hold, _: node.client.ask("FindEntries", journal="j", references=[hold["references"]["uetr"]]),
+            "repeated hold": lambda hold, _: append(node, "j", hold),
+        }
+        ratios = {name: [] for name in calls}
+        for _ in range(int(sys.argv[1]) if sys.argv[1:] else 3):
+            batched = random.sample(reserve(node, BATCH) + reserve(node, BATCH), CALLS)
+            alone = [reserve(node, 1)[0] for _ in range(CALLS)]
+            for name, call in calls.items():
+                ratios[name].append(cpu_seconds(node, call, batched) / cpu_seconds(node, call, alone))
+    return ", ".join(f"{name} {statistics.median(each):.1f} ({min(each):.1f} to {max(each):.1f})" for name, each in ratios.items())
