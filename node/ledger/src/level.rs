@@ -41,6 +41,10 @@ pub const RECOVERY: u16 = 4;
 #[doc(hidden)]
 pub const HOLD_DETAILS: u16 = 4;
 
+/// The level from which checkpoints store balances in sequence.
+#[doc(hidden)]
+pub const BALANCE_LOGS: u16 = 5;
+
 /// The level from which the cluster remembers which nodes are encrypted.
 #[doc(hidden)]
 pub const ENCRYPTED_NODES: u16 = 5;

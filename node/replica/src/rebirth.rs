@@ -243,6 +243,9 @@ impl Builder {
         if ledger.cluster().is_some_and(|cluster| cluster.level >= crate::level::HOLD_DETAILS) {
             self.index.tables().inspect(|files| files.allow_details());
         }
+        if ledger.cluster().is_some_and(|cluster| cluster.level >= crate::level::BALANCE_LOGS) {
+            self.index.tables().inspect(|files| files.allow_balance_logs());
+        }
         if ledger.is_checkpoint_due(CheckpointTurn::default()) {
             checkpoint_offline(ledger, &self.index).map_err(|error| BuildError::disk(dir, error))?;
         }

@@ -38,6 +38,7 @@ fn clear_bytes(key: &[u8]) -> usize {
         Some(b'Y') => 2,
         Some(b'A' | b'B' | b'J' | b'O') => 4,
         Some(b'E' | b'K' | b'R' | b'S' | b'U') => 8,
+        Some(b'b') => 9,
         Some(b'D' | b'F' | b'H' | b'P' | b'V' | b'W' | b'Z') => 12,
         Some(b'T') => 16,
         _ => 0,

@@ -73,6 +73,7 @@ pub struct Tables {
     is_writing: AtomicBool,
     takes_facts: AtomicBool,
     takes_details: AtomicBool,
+    takes_balance_logs: AtomicBool,
     leased: Arc<AtomicU64>,
     losses: Mutex<Losses>,
     on_loss: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -86,6 +87,7 @@ impl Tables {
             is_writing: AtomicBool::new(false),
             takes_facts: AtomicBool::new(false),
             takes_details: AtomicBool::new(false),
+            takes_balance_logs: AtomicBool::new(false),
             leased: Arc::default(),
             losses: Mutex::default(),
             on_loss: OnceLock::new(),
@@ -127,6 +129,18 @@ impl Tables {
     #[doc(hidden)]
     pub fn allow_details(&self) {
         self.takes_details.store(true, Ordering::Relaxed);
+    }
+
+    /// Lets checkpoints store balances in sequence, which only level 5 can read.
+    #[doc(hidden)]
+    pub fn allow_balance_logs(&self) {
+        self.takes_balance_logs.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Tables::allow_balance_logs`] was called.
+    #[doc(hidden)]
+    pub fn takes_balance_logs(&self) -> bool {
+        self.takes_balance_logs.load(Ordering::Relaxed)
     }
 
     /// Whether [`Tables::allow_details`] was called.

@@ -7,6 +7,7 @@
 mod before;
 mod caps;
 mod checks;
+mod log;
 mod snapshot;
 mod terms;
 
@@ -18,6 +19,7 @@ use tercet_proto::reason::Reason;
 
 use self::before::{Before, Dates, put_before, read_before};
 use self::caps::Caps;
+pub(super) use self::log::BalanceLog;
 use self::snapshot::Snapshots;
 pub use self::snapshot::{AvailablePage, BalanceSnapshot, SnapshotPage};
 pub use self::terms::Available;
@@ -205,6 +207,11 @@ impl Balances {
         self.table.find(self.hash_of_key(key), key).map(number_of)
     }
 
+    /// The key of a balance: account, separator, currency.
+    pub(super) fn key(&self, balance: u32) -> &[u8] {
+        self.table.key(balance as usize)
+    }
+
     /// Account and currency of a balance.
     pub(super) fn name(&self, balance: u32) -> (&str, &str) {
         split(self.table.key(balance as usize)).unwrap_or_default()
@@ -328,37 +335,36 @@ impl Balances {
         std::mem::take(&mut self.weight)
     }
 
-    /// Loads one balance from a checkpoint. `terms` are those of its account. False: the key is malformed.
+    /// Loads one balance from a checkpoint; [`BalanceLog::load`] sorts them. `terms` are those of its account. False: the key is malformed.
     pub(super) fn load(&mut self, key: &[u8], totals: Totals, terms: Option<Terms>) -> bool {
-        if split(key).is_none() || key.len() > MAX_KEY_BYTES || self.find_key(key).is_some() {
+        let hash = self.hash_of_key(key);
+        if split(key).is_none() || key.len() > MAX_KEY_BYTES || self.table.find(hash, key).is_some() {
             return false;
         }
-        let number = self.open(self.hash_of_key(key), key, terms.map(Box::new));
-        self.table.value_mut(number).totals = totals;
+        let slot = Slot { totals, terms: terms.map(Box::new), noted: 0, checkpoint: TAKEN };
+        self.table.insert(hash, key, slot);
         true
     }
 
     /// Begins a checkpoint: [`Balances::take_frozen`] returns the balances that have changed since the last one, as they are now.
-    pub(super) fn freeze(&mut self) {
+    fn freeze(&mut self) {
         assert!(self.frozen.is_empty() && self.saved.is_empty(), "a checkpoint was not taken to its end");
         self.checkpoint += 1;
         self.frozen = std::mem::take(&mut self.dirty);
     }
 
-    /// Up to `count` balances of the checkpoint that has begun: (account, separator, currency) and totals. None: it has all of them.
-    pub(super) fn take_frozen(&mut self, count: usize) -> Option<Vec<(Vec<u8>, Totals)>> {
+    /// Up to `count` balances of the checkpoint that has begun, by their numbers. None: it has all of them.
+    pub(super) fn take_frozen(&mut self, count: usize) -> Option<Vec<(u32, Totals)>> {
         if self.frozen.is_empty() && self.saved.is_empty() {
             return None;
         }
         let mut taken = Vec::with_capacity(count);
-        let saved = self.saved.drain(self.saved.len().saturating_sub(count)..);
-        taken.extend(saved.map(|(number, totals)| (self.table.key(number as usize).to_vec(), totals)));
+        taken.extend(self.saved.drain(self.saved.len().saturating_sub(count)..));
         for number in self.frozen.drain(self.frozen.len().saturating_sub(count - taken.len())..) {
             let slot = self.table.value_mut(number as usize);
             if slot.checkpoint != TAKEN && slot.checkpoint != self.checkpoint {
                 (slot.checkpoint, slot.noted) = (TAKEN, 0);
-                let totals = slot.totals;
-                taken.push((self.table.key(number as usize).to_vec(), totals));
+                taken.push((number, slot.totals));
             }
         }
         Some(taken)

@@ -15,7 +15,8 @@ use tercet_proto::v1::entry::Kind;
 use tercet_storage::table::TableError;
 
 use super::Ledger;
-use super::balances::{Line, Terms, Totals, split};
+use super::accounts::Accounts;
+use super::balances::{BalanceLog, Line, Terms, Totals, split};
 use super::catalog::{Catalog, each};
 use super::days::SessionRecord;
 use super::editions::NewFacts;
@@ -29,8 +30,8 @@ use super::policies::Policies;
 use super::regime::{RegimeState, put_text, read_text};
 use super::store::{self, KeyIndex, LedgerError, Pair, VALUE_VERSION};
 use super::store::{
-    TAG_ACCOUNT, TAG_BALANCE, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_MARK, TAG_META, TAG_NET, TAG_OPTIONS,
-    TAG_POLICIES, TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT, TAG_UNPLACED,
+    TAG_ACCOUNT, TAG_BALANCE, TAG_BALANCE_LOG, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_MARK, TAG_META, TAG_NET,
+    TAG_OPTIONS, TAG_POLICIES, TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT, TAG_UNPLACED,
 };
 use super::tally::Tally;
 use super::turn::CheckpointTurn;
@@ -130,11 +131,12 @@ impl Ledger {
         let (mut marks, mut numbered, mut facts) = (Vec::new(), Vec::new(), NewFacts::default());
         let mut unfilled = Vec::new();
         let has_details = self.keys.tables.files().is_some_and(|files| files.takes_details());
+        let has_logs = self.keys.tables.files().is_some_and(|files| files.takes_balance_logs());
         let shown_from = self.shown_from();
         for journal in &mut self.journals {
             journal.balances.placed(shown_from);
             take_changed(journal, has_details, &mut writes);
-            journal.balances.freeze();
+            journal.balance_log.begin(&mut journal.balances, has_logs);
             journal.accounts.freeze();
             journal.holds.freeze();
             journal.hold_rows.begin(has_facts);
@@ -335,15 +337,12 @@ impl Ledger {
         self.each_of_journals(TAG_ACCOUNT, "account", index, &mut |journal, _, value| {
             journal.accounts.load(value)
         })?;
-        self.each_of_journals(TAG_BALANCE, "balance", index, &mut |journal, balance, value| {
-            let totals = store::read_all(value, "balance", |reader| {
-                let (debits, credits) = (reader.array("")?, reader.array("")?);
-                Ok(Totals { debits: u128::from_le_bytes(debits), credits: u128::from_le_bytes(credits) })
-            })?;
-            let terms = terms_of(journal, balance);
-            let is_loaded = journal.balances.load(balance, totals, terms);
-            if is_loaded { Ok(()) } else { Err(LedgerError::Corrupt("balance")) }
-        })?;
+        self.each_of_journals(TAG_BALANCE, "balance", index, &mut load_balance)?;
+        for journal in &mut self.journals {
+            let get =
+                |key: &[u8]| index.get(&store::journal_key(self.group, TAG_BALANCE_LOG, journal.id, key));
+            journal.balance_log.load(&mut journal.balances, &get, &|key| terms_of(&journal.accounts, key))?;
+        }
         self.each_of_journals(TAG_NET, "net", index, &mut |journal, key, value| {
             journal.balances.load_net(key, value).ok_or(LedgerError::Corrupt("net"))
         })?;
@@ -386,9 +385,14 @@ impl Ledger {
 /// Takes the next portion of a journal's balances, accounts or holds. False: there is none.
 fn take_frozen(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>) -> bool {
     let group = journal.creation.group;
+    let mut write =
+        |tag, key: &[u8], value| writes.push((store::journal_key(group, tag, journal.id, key), value));
+    if journal.balance_log.fill(&mut journal.balances, &mut write) {
+        return true;
+    }
     if let Some(balances) = journal.balances.take_frozen(ROWS_AT_ONCE) {
-        let pairs = balances.iter().map(|(key, totals)| balance_pair(group, journal.id, key, *totals));
-        writes.extend(pairs.map(|(key, value)| (key, Some(value))));
+        let pair = |(number, totals)| balance_pair(group, journal.id, journal.balances.key(number), totals);
+        writes.extend(balances.into_iter().map(pair).map(|(key, value)| (key, Some(value))));
     } else if let Some(accounts) = journal.accounts.take_frozen(ROWS_AT_ONCE) {
         let pair = |(name, value): (Box<str>, _)| (journal.key(TAG_ACCOUNT, name.as_bytes()), Some(value));
         writes.extend(accounts.into_iter().map(pair));
@@ -449,11 +453,27 @@ fn load_sessions(
     journal.days.load((open, late), newest, &names)
 }
 
+/// Loads the header of a journal's balances, which sorts first, or else one balance.
+fn load_balance(journal: &mut Journal, key: &[u8], value: &[u8]) -> Result<(), LedgerError> {
+    if key.is_empty() {
+        journal.balance_log = BalanceLog::from_header(value)?;
+    }
+    if journal.balance_log.is_used() {
+        return Ok(());
+    }
+    let totals = store::read_all(value, "balance", |reader| {
+        let (debits, credits) = (reader.array("")?, reader.array("")?);
+        Ok(Totals { debits: u128::from_le_bytes(debits), credits: u128::from_le_bytes(credits) })
+    })?;
+    let is_loaded = journal.balances.load(key, totals, terms_of(&journal.accounts, key));
+    if is_loaded { Ok(()) } else { Err(LedgerError::Corrupt("balance")) }
+}
+
 /// What restricts the balance with this key.
-fn terms_of(journal: &Journal, balance: &[u8]) -> Option<Terms> {
+fn terms_of(accounts: &Accounts, balance: &[u8]) -> Option<Terms> {
     let (account, currency) = split(balance)?;
     let currency = currency.as_bytes().try_into().ok()?;
-    journal.accounts.get(account).map(|account| account.terms(currency))
+    accounts.get(account).map(|account| account.terms(currency))
 }
 
 /// Key text16, expiry date u32 (0: none), postings u8 count, each: debit u8, left u64, account text8, currency 3.

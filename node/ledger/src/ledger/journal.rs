@@ -13,7 +13,8 @@ use tercet_proto::v1::posting::Side;
 
 use super::accounts::{Account, Accounts};
 use super::balances::{
-    Available, AvailablePage, BalancePage, BalanceRow, BalanceSnapshot, Balances, Line, SnapshotPage,
+    Available, AvailablePage, BalanceLog, BalancePage, BalanceRow, BalanceSnapshot, Balances, Line,
+    SnapshotPage,
 };
 use super::days::{Days, Names, SessionRecord};
 use super::facts::Fact;
@@ -59,6 +60,7 @@ pub struct Journal {
     pub(super) balances: Balances,
     pub(super) holds: Holds,
     pub(super) hold_rows: HoldRows,
+    pub(super) balance_log: BalanceLog,
     /// The newest session as of the last checkpoint. No later one has a row in the index.
     pub(super) stored_session: u32,
     /// What has been undone of entries, by their sequence numbers.
@@ -90,6 +92,7 @@ impl Journal {
             balances: Balances::new(is_geo, settings.business_date),
             holds: Holds::default(),
             hold_rows: HoldRows::default(),
+            balance_log: BalanceLog::default(),
             stored_session: 0,
             reversals: Kept::default(),
             settlements: Kept::default(),

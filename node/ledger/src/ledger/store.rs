@@ -19,7 +19,8 @@
 //! Z  journal id u32, seq u64                       how a hold has ended (fates.rs)
 //! U  journal id u32, session u32, key as in B      under session caps, the net i128 of an unsettled session (balances/caps.rs)
 //! W  journal id u32, log index u64                 balances of a geo journal before a proposal that is not placed (balances.rs)
-//! B  journal id u32, account, 0, currency 3        debits u128, credits u128
+//! B  journal id u32, account, 0, currency 3        debits u128, credits u128; from level 5 on only a header (balances/log.rs)
+//! b  journal id u32, part u8, number u32           from level 5 on, the names and totals of many balances (balances/log.rs)
 //! K  run u64, its block's first journal id and key  a block of keys (runs.rs)
 //! P  journal id u32, first seq u64                 count u32, log index u64, recorded_at_us i64, chain before 32,
 //!                                                  skipped u32 count, each: command u32, entry u32;
@@ -53,6 +54,7 @@ pub(super) const TAG_META: u8 = b'M';
 pub(super) const TAG_JOURNAL: u8 = b'J';
 pub(super) const TAG_OPTIONS: u8 = b'O';
 pub(super) const TAG_BALANCE: u8 = b'B';
+pub(super) const TAG_BALANCE_LOG: u8 = b'b';
 pub(super) const TAG_ACCOUNT: u8 = b'A';
 pub(super) const TAG_HOLD: u8 = b'H';
 pub(super) const TAG_REVERSAL: u8 = b'V';

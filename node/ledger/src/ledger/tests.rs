@@ -2,6 +2,7 @@
 
 mod accounts;
 mod apply;
+mod balance_log;
 mod clearing_rules;
 mod day_files;
 mod facts;

@@ -94,6 +94,9 @@ impl Replica {
 
 /// Lets checkpoints write what a directory may hold whose file `TOPOLOGY` states this level.
 pub(super) fn allow(files: &Tables, kept_level: u16) {
+    if kept_level >= level::BALANCE_LOGS {
+        files.allow_balance_logs();
+    }
     if kept_level >= level::HOLD_DETAILS {
         files.allow_details();
     }

@@ -554,6 +554,11 @@ fn check(replica: &Replica, model: &Model) {
             assert_eq!(mark.log_index, known.log_index);
             let payload = replica.log[usize::try_from(known.log_index).unwrap()].as_ref().unwrap();
             let stored: Vec<_> = entries_of(&mark, payload, name).unwrap().map(Result::unwrap).collect();
+            let indexed = crate::ledger::IndexedEntries::new(&mark, payload.clone(), name).unwrap();
+            for one in stored.iter().rev() {
+                let found = indexed.stored(one.seq).unwrap();
+                assert_eq!((found.to_proto(), found.asked), (one.to_proto(), one.asked));
+            }
             assert_eq!(stored.len(), usize::try_from(mark.count).unwrap());
             let view = stored[usize::try_from(seq - mark.first_seq).unwrap()];
             assert_eq!(
@@ -700,6 +705,9 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
         }
         if number == events.len() / 2 && !events.len().is_multiple_of(5) {
             restarted.allow_facts();
+        }
+        if number == events.len() / 3 && events.len().is_multiple_of(2) {
+            restarted.index.files().1.allow_balance_logs();
         }
         if number >= events.len() / 2 && restarted.ledger.is_checkpoint_due(CheckpointTurn::default()) {
             restarted.checkpoint();
