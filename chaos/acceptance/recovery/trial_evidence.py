@@ -43,6 +43,13 @@ def pay_in_both_groups(clerk, name):
             append(clerk.cluster["a1"], journal, payment(f"{name}-{number}", 1))
 
 
+def close_by_names(clerk):
+    """Sends the report of release 0.4.0."""
+    history = clerk.status()["histories"][0]["id"]
+    report = {"sources": [f"{name}.epoch-1" for name in CITY]}
+    eventually(lambda: clerk.cluster.leader().client.admin("RecordSalvage", id=history, newest_id=history, report=report))
+
+
 def begin(clerk):
     clerk.begin()
     clerk.backup("run", "--once")
@@ -182,12 +189,15 @@ def early_denial(clerk):
     resume_from(clerk, snapshots)
     deny("thief")
     clerk.lose_the_city()
+    close_by_names(clerk)
+    assert clerk.status()["stage"] == "salvage"
     assert "NO LONGER DENIED: svc/thief" in clerk.ask("salvage", "salvage", "--book", code=6).stderr
 
 
 def branch_in_backup(clerk):
-    """A backup that ends before the disks can still hold payments that they lack."""
+    """A backup that ends before the disks can still hold payments that they lack, also if a lagging mirror of it was salvaged."""
     begin(clerk)
+    mirror = shutil.copytree(clerk.backup.url, clerk.dir / "mirror")
     clerk.cut_off_remote()
     snapshots = snapshot(clerk, "snapshots", *CITY)
     pay(clerk, "backed-up")
@@ -195,8 +205,9 @@ def branch_in_backup(clerk):
     resume_from(clerk, snapshots)
     pay_in_both_groups(clerk, "later")
     clerk.lose_the_city()
-    clerk.salvage("--book", code=0)
-    assert not clerk.status()["finished"]
+    for flags in ([], ["--from", mirror, "--key-file", clerk.backup.key]):
+        clerk.salvage("--book", *flags, code=0)
+        assert not clerk.status()["finished"]
     clerk.may_write_off = 1
     os.environ["SUDO_USER"] = "li.wei"
     assert "according to li.wei" in assert_finishes(clerk, 40, is_proven=False)
@@ -250,11 +261,9 @@ def earlier_release(clerk):
     clerk.cut_off_remote()
     pay(clerk, "lost")
     clerk.lose_the_city()
-    history = clerk.status()["histories"][0]["id"]
-    report = {"sources": [f"{name}.epoch-1" for name in CITY]}
-    eventually(lambda: clerk.cluster.leader().client.admin("RecordSalvage", id=history, newest_id=history, report=report))
+    close_by_names(clerk)
     assert clerk.ask("recovery", "status", "--dir", "none").stdout.startswith("FINISHED as stated")
-    assert "hold 10 entries that the cluster lacks" in clerk.status()["summary"]
+    assert "hold 10 entries" in clerk.status()["summary"]
     assert_finishes(clerk, 10, is_proven=True)
 
 

@@ -54,7 +54,7 @@ use self::present::{Listed, Present};
 pub use self::repeat::Repeat;
 use self::sources::{Branch, by_branch, left_out, takeovers};
 pub use self::sources::{Directory, Gap, Origin, Replayed, Resumed, Source, Sources};
-use crate::abandoned::{Abandoned, AtHand, BACKUP};
+use crate::abandoned::{Abandoned, AtHand};
 use crate::control::Control;
 use crate::error::Error;
 
@@ -74,7 +74,12 @@ impl<'a> Salvage<'a> {
     }
 
     /// Chooses a closed history, too, if this source may hold something that is not salvaged.
-    pub fn consider(&mut self, AtHand { owner, end }: &AtHand) {
+    pub fn consider(&mut self, source: &AtHand) {
+        self.chosen.extend(self.may_hold_more(source).then_some(source.owner));
+    }
+
+    /// Whether [`Self::consider`] would choose the history of a source.
+    pub fn may_hold_more(&self, AtHand { owner, end }: &AtHand) -> bool {
         let history = &self.all[*owner];
         let is_in_scope = match self.order.scope {
             Scope::All => history.is_tracked && !Mutant::ClosedForGood.is_planted(),
@@ -82,13 +87,8 @@ impl<'a> Salvage<'a> {
             Scope::Through(newest) => history.is_tracked && *owner <= newest,
         };
         // A directory under a known name may be a better copy, and a backup that ends early may hold another branch.
-        let may_differ =
-            end.node_id != 0 || history.report().evidence.is_some() && !history.has_read_by_name(BACKUP);
-        let is_unchecked =
-            self.order.book && may_differ && history.was_booked() && !is_salvaged(&history.stored, end);
-        if is_in_scope && (is_unchecked || history.has_not_seen(end)) {
-            self.chosen.insert(*owner);
-        }
+        let is_unchecked = self.order.book && history.was_booked() && !is_salvaged(&history.stored, end);
+        is_in_scope && (is_unchecked || history.has_not_seen(end))
     }
 
     pub const fn chosen(&self) -> &BTreeSet<usize> {
@@ -190,7 +190,7 @@ impl<'a> Salvage<'a> {
         .await
     }
 
-    /// The number of entries in closed histories that [`Self::book`] would book or ask about. It changes nothing. An entry is not counted
+    /// The number of entries and changes in closed histories that [`Self::book`] would book or ask about. It changes nothing. An entry is not counted
     /// if its client has a receipt only in case that a survivor took over from an older copy: a statement covers that.
     pub async fn count_overlooked(&mut self, sources: &dyn Sources) -> Result<u64, Error> {
         let Self { client, order, all, .. } = *self;
@@ -200,6 +200,7 @@ impl<'a> Salvage<'a> {
             let mut count = 0;
             for owner in chosen {
                 count += run.overlooked(owner).await?.iter().filter(|entry| !entry.is_unlikely).count();
+                count += run.count_overlooked_changes(owner).await?;
             }
             Ok(count as u64)
         })

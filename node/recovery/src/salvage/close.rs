@@ -196,10 +196,8 @@ impl<'a> Run<'a> {
             self.open_again(owner, overlooked.len() as u64).await?;
         }
         let mut tally = Tally::default();
-        // Once a history is closed, the cluster may have changed its settings again. But no proof may skip the comparison.
-        let is_first_evidence = history.records_ends && history.report().evidence.is_none();
-        if !history.is_closed() || is_first_evidence || self.has_new_sources(owner) {
-            self.compare_changes(owner, &mut tally, output).await?;
+        for change in self.compare_changes(owner, &mut tally).await? {
+            output.tell(Event::LostChange(change))?;
         }
         let has_no_evidence =
             history.stored.state() == State::Salvaged && history.report().evidence.is_none();
@@ -236,12 +234,23 @@ impl<'a> Run<'a> {
         Ok(is_done)
     }
 
-    async fn compare_changes(
-        &self,
-        owner: usize,
-        tally: &mut Tally,
-        output: &mut dyn Output,
-    ) -> Result<(), Error> {
+    /// The number of lost changes that need a decision although their history is closed. Below level 5, none could be recorded.
+    pub(super) async fn count_overlooked_changes(&self, owner: usize) -> Result<usize, Error> {
+        if !self.all[owner].records_ends {
+            return Ok(0);
+        }
+        Ok(self.compare_changes(owner, &mut Tally::default()).await?.len())
+    }
+
+    /// Adds the lost changes to `tally`, and returns those that need a decision.
+    async fn compare_changes(&self, owner: usize, tally: &mut Tally) -> Result<Vec<Change<'a>>, Error> {
+        let history = &self.all[owner];
+        let mut undecided = Vec::new();
+        // Once a history is closed, the cluster may have changed its settings again. But no proof may skip the comparison.
+        let is_first_evidence = history.records_ends && history.report().evidence.is_none();
+        if history.is_closed() && !is_first_evidence && !self.has_new_sources(owner) {
+            return Ok(undecided);
+        }
         let recorded = self.report_of(owner).left;
         let leave = || recorded.iter().flat_map(|left| &left.entries).chain(&self.order.leave);
         // Without a record of the history, no decision could be kept. Its changes are only listed.
@@ -251,13 +260,13 @@ impl<'a> Run<'a> {
                     tally.left.push(LeftOut { name: pending.entry, recorded_at_us: None })
                 }
                 Some(pending) if !tally.undecided.contains(&pending) => {
-                    output.tell(Event::LostChange(change))?;
+                    undecided.push(change);
                     tally.undecided.push(pending);
                 }
                 _ => {}
             }
         }
-        Ok(())
+        Ok(undecided)
     }
 
     /// Adds the transactions that it has not booked to `held_back`.

@@ -155,7 +155,10 @@ fn overlooked(count: u64, all: &[Abandoned], salvage: String, shell: &Shell) -> 
         let why = "To leave some of them out, raise the level first: only then can the cluster record that decision.";
         step = step.or(vec![Step::run(why, shell.tercet("level raise --to 5")).decision()]);
     }
-    let summary = format!("the sources hold {} that the cluster lacks", counted(count, "entry", "entries"));
+    let summary = format!(
+        "the sources hold {} that the cluster lacks",
+        counted(count, "entry or change", "entries or changes")
+    );
     Stage { name: "salvage", summary, steps: vec![step] }
 }
 

@@ -38,9 +38,15 @@ impl<'a> Given<'a> {
         for folder in self.folders {
             for (dir, found) in ends::directories_in(folder, all, &|owner| !salvage.chosen().contains(&owner))
             {
-                // A key that was retired after the salvage is not asked for again.
-                if all[found.owner].has_not_seen(&found.end) || disks::ensure_readable(&[dir], keys).is_ok() {
-                    salvage.consider(&found);
+                match disks::ensure_readable(&[dir], keys) {
+                    _ if !salvage.may_hold_more(&found) => {}
+                    // Its key may have been retired after the salvage.
+                    Err(failure) if !all[found.owner].has_not_seen(&found.end) => {
+                        warn(&format!(
+                            "a directory is not compared with what was salvaged, and may hold more: {failure}"
+                        ));
+                    }
+                    _ => salvage.consider(&found),
                 }
             }
         }
