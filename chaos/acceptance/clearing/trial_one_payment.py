@@ -79,6 +79,31 @@ def final_rejection(cluster, dir):
     assert (j.answer(file, "--not-repeated", file), j.answer(file), j.paid()) == ("ACSP", "ACSP", 100)
 
 
+def final_acceptance(cluster, dir):
+    """A former delegate keeps its answers, and books nothing new. A stranger learns nothing."""
+    j = House(cluster["a1"], dir, "accepted")
+    for bank in (A, B):
+        j.tercet("account", "delegate", C, "--participant", bank)
+    sent = [j.payment("m", IDS), j.returns("r", ("R1", "parts", 10))]
+    assert [j.answer(file, "--sender", C) for file in sent] == ["ACSP"] * 2
+    for declared in j.booked("ACCOUNT")[-2:]:
+        j.tercet("account", "close", declared["entry"]["account"]["account"])
+    new = [j.payment("n", wrap("TxId", "T-new")), j.returns("s", ("R2", "parts", 20))]
+    assert [j.answer(file, "--sender", C) for file in sent + new] == ["ACSP"] * 2 + ["RJCT AG01"] * 2
+    assert (j.answer(sent[0], "--sender", B), j.paid()) == ("RJCT AG01", 90)
+
+
+def unnamed_refund(cluster, dir):
+    """A program's refund of several POSTs is one return, also without an id."""
+    j = House(cluster["a1"], dir, "unnamed")
+    j.hold("parts")
+    j.post(("parts", 20), ("parts", 80))
+    links = [{"relation": "RETURNS", "key": post["entry"]["key"], "contentHash": post["contentHash"]} for post in j.booked("POST")]
+    j.append(*(pay(B, A, amount, kind="REVERSAL", link=link) for link, amount in zip(links, (20_00, 10_00), strict=True)))
+    answers = [j.answer(j.returns(f"r{amount}", ("NOTPROVIDED", "parts", amount))) for amount in (30, 10)]
+    assert (answers, j.paid()) == (["RJCT AM05", "ACSP"], 60)
+
+
 def fees(cluster, dir):
     """Whoever pays the fee, the payee learns whom to credit, and may pass the payment on."""
     forms = {"payer": [(A, -100_30), (B, 100_00), ("FEES", 30)], "payee": [(A, -100_00), (B, 100_00), (B, -30), ("FEES", 30)]}
@@ -156,7 +181,7 @@ def commands(dir):
     with Cluster(dir / "cluster", start=False) as cluster:
         cluster.start_all("--form-level", "4").whole()
         wait_for("level 4", lambda: all(node.levels().level == 4 for node in cluster))
-        for story in (amended_journal, final_rejection, fees, batches, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
+        for story in (amended_journal, final_rejection, final_acceptance, unnamed_refund, fees, batches, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
             story(cluster, dir)
 
 

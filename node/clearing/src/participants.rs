@@ -39,6 +39,8 @@ pub struct Banks {
     aliases: Aliases,
     /// By participant: those that may send for it.
     delegates: HashMap<String, Vec<String>>,
+    /// Each former delegate or alias, with the participant that it stood for.
+    withdrawn: HashSet<[String; 2]>,
     /// By bank: the account that its payments use.
     accounts: HashMap<String, String>,
     /// By account: the bank that it is declared for, which may have become an alias.
@@ -88,6 +90,13 @@ impl Banks {
             let [name, participant] = [name, participant].map(|name| banks.participant(&name).into_owned());
             banks.delegates.entry(participant).or_default().push(name);
         }
+        for (rule, _) in rules.iter().filter(|(rule, _)| rule.status() == Status::Closed) {
+            let reopened = v1::AccountRule { status: Status::Open.into(), ..(*rule).clone() };
+            if let Some((_, name)) = Tie::of(&reopened) {
+                let pair = [name, &rule.participant].map(|name| banks.participant(name).into_owned());
+                banks.withdrawn.insert(pair);
+            }
+        }
         banks
     }
 
@@ -133,6 +142,14 @@ impl Banks {
             .map(|name| head_office(name).filter(|_| !self.participants.contains_key(name)).unwrap_or(name));
         new_sender == new_bank
             || self.delegates.get(&*bank).is_some_and(|names| names.iter().any(|it| *it == sender))
+    }
+
+    /// Whether a sender may debit a bank, or may have done so: as a delegate or alias that is withdrawn, or before a branch became a
+    /// participant of its own.
+    pub(crate) fn may_have_sent(&self, sender: &str, bank: &str) -> bool {
+        let pair = [sender, bank].map(|name| self.participant(name).into_owned());
+        let [own_head, other_head] = pair.each_ref().map(|name| head_office(name).unwrap_or(name));
+        self.may_send(sender, bank) || own_head == other_head || self.withdrawn.contains(&pair)
     }
 
     /// The account of a bank's participant.

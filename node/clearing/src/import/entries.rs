@@ -212,19 +212,21 @@ impl<'a> Draft<'a> {
             }
         });
         let (first, (paid, _)) = shares.next().zip(division.shares.first()).ok_or(Cause::NoPayment)?;
-        if back.part.rules.forbids(&back.part.rules.banks.owner(&paid.credited)) {
+        let returner = back.part.rules.banks.owner(&paid.credited);
+        let objection = back.part.rules.forbids(&returner).then_some(Cause::OtherSender).or(back.objection);
+        if back.part.rules.is_stranger_to(&returner) {
             return Err(Cause::OtherSender);
         } else if let Some(cause) =
             division.duplicate.filter(|it| it.doubt().is_none() || !back.is_confirmed())
         {
-            return Err(back.objection.unwrap_or(cause));
+            return Err(objection.unwrap_or(cause));
         }
         let most = match Kept::of_entry(&first) {
             _ if are_joined => MAX_SHARES.min(PAYLOAD_BYTES / first.payload.len().max(1)),
             Kept::Withheld { .. } => 1,
             _ => MAX_SHARES_DELIVERED_SINGLY,
         };
-        let bar = back.objection.or(paid.disagreement(back));
+        let bar = objection.or(paid.disagreement(back));
         let bar = bar.or(paid.is_payer_unknown.then_some(Cause::PayerUnknown));
         let bar = bar.or((division.shares.len() > most).then_some(Cause::NotDivisible));
         let draft =

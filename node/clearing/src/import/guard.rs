@@ -57,15 +57,8 @@ pub(super) struct Guard<'b> {
 impl<'b> Guard<'b> {
     pub(super) fn new(books: &'b Books<'b>) -> Self {
         let (has_claimed, known, definitions, strict_dates) = Default::default();
-        Self {
-            books,
-            history: History::new(books),
-            date: books.calendar.today,
-            has_claimed,
-            known,
-            definitions,
-            strict_dates,
-        }
+        let history = History::new(books);
+        Self { books, history, date: books.calendar.today, has_claimed, known, definitions, strict_dates }
     }
 
     /// Looks up what the journal has of new slots, and keeps a payment refused that version 0.3.0 may have refused for its `TillTm`.

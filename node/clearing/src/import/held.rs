@@ -86,6 +86,7 @@ pub(super) async fn payments(
 /// A recorded REVERSAL of one POST.
 struct Reversal {
     seq: u64,
+    recorded_at_us: i64,
     post: Paid,
     key: String,
     message_id: String,
@@ -109,11 +110,13 @@ impl Reversal {
         self.is_booked || self.date == date
     }
 
-    /// The shares of a program's return have only their id in common.
+    /// The shares of a program's return have its id. Without one, they were booked together, each for another POST.
     fn is_further_share_of(&self, first: &Self) -> bool {
-        let is_of_program = |it: &Self| it.is_booked && it.id.is_some() && it.imported_key().is_none();
+        let is_together = self.recorded_at_us == first.recorded_at_us && self.post.key != first.post.key;
+        let is_share =
+            |it: &Self| it.is_booked && it.imported_key().is_none() && (it.id.is_some() || is_together);
         self.imported_key() == Some(Key::of_share(&first.key, &self.post.key))
-            || is_of_program(self) && is_of_program(first) && self.id == first.id && self.seq > first.seq
+            || is_share(self) && is_share(first) && self.id == first.id && self.seq > first.seq
     }
 }
 
@@ -137,6 +140,7 @@ impl Payment {
             let post = parts.iter().find(|post| post.key == link.key)?;
             Some(Reversal {
                 seq: stored.seq,
+                recorded_at_us: stored.recorded_at_us,
                 post: post.clone(),
                 key: entry.key.clone(),
                 message_id: entry.references.as_ref().map(|ids| ids.message_id.clone()).unwrap_or_default(),
@@ -282,6 +286,7 @@ mod tests {
 
         let booked = |post: &Paid, key, amount| Reversal {
             seq: 0,
+            recorded_at_us: 0,
             post: post.clone(),
             key,
             message_id: "M".into(),

@@ -78,6 +78,11 @@ impl Rules {
     pub(super) fn forbids(&self, bank: &str) -> bool {
         !self.is_check && self.order.sender.as_ref().is_some_and(|sender| !self.banks.may_send(sender, bank))
     }
+
+    /// Whether `--sender` could never debit a bank, and so must not learn what is booked. A former delegate keeps its answers.
+    pub(super) fn is_stranger_to(&self, bank: &str) -> bool {
+        self.forbids(bank) && self.order.sender.iter().all(|sender| !self.banks.may_have_sent(sender, bank))
+    }
 }
 
 /// A transaction whose agents are the banks that pay and are paid here. A return may name none.

@@ -268,7 +268,7 @@ impl<'a> Report<'a> {
         let mut remarks = Vec::from_iter(outcome.remark.map(|remark| match remark {
             Remark::Reversed(seq) => format!("{key} was booked, but is reversed by seq {seq}; paying it again takes new references"),
             Remark::Announcement => format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it"),
-            Remark::Similar(seq) => format!("{key} is booked, although seq {seq} of a program may be the same transaction: compare them, and undo one with `tercet reverse`"),
+            Remark::Similar(seq) => format!("{key} is booked, although seq {seq} of a program may be the same transaction: compare them, and undo one with `tercet reverse`, or a return with an ADJUSTMENT"),
             Remark::Repeats(seq, shared) => format!("{key} is booked, although it may repeat seq {seq}, which has {}: compare them, and undo one with `tercet reverse`", shared.words()),
             Remark::Uncompared => "it is taken for the booked payment with its references, banks and amount, and is not booked again; their customers cannot be compared, because their columns differ or the journal has kept too little without --payload full; later payments of this file may be in the same case".to_owned(),
             Remark::OtherBanks => format!("{key} is booked between other banks than {} and {}", printable(it.debited_agent), printable(it.credited_agent)),

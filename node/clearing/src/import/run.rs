@@ -199,7 +199,10 @@ impl Run<'_, '_> {
         let checked = chunk.iter().map(|(_, it)| {
             match (Terms::of(it, &books.calendar, &books.currencies), it.objection) {
                 _ if it.fault.is_some() => Err(Cause::Fault),
-                (Err(_), Some(cause)) | (_, Some(cause @ Cause::OtherSender)) => Err(cause),
+                (Err(_), Some(cause)) => Err(cause),
+                (_, Some(cause @ Cause::OtherSender)) if it.part.rules.is_stranger_to(it.debited_agent) => {
+                    Err(cause)
+                }
                 (terms, _) => Ok((it, terms?)),
             }
         });
