@@ -76,6 +76,9 @@ pub(super) fn statements(history: &Abandoned) -> impl Iterator<Item = String> {
         .map(|statement| format!("STATED by {}, not proven: {}", author(&statement), statement.what))
 }
 
+/// Follows a name that no certificate vouches for.
+pub(super) const UNCERTIFIED: &str = " (no certificate)";
+
 /// The operator's login name. Only a cluster without TLS records it.
 pub(super) fn login_name() -> String {
     let name = ["SUDO_USER", "USER", "LOGNAME"]
@@ -86,5 +89,5 @@ pub(super) fn login_name() -> String {
         || format!("user {}", rustix::process::getuid().as_raw()),
         |name| name.to_string_lossy().into_owned(),
     );
-    format!("{name:.64} (no certificate)")
+    format!("{name:.64}{UNCERTIFIED}")
 }

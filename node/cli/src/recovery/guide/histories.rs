@@ -19,7 +19,7 @@ use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
 use crate::common::output::{counted, printable, utc, warn};
 use crate::common::views::NodeView;
-use crate::recovery::abandoned::{author, data_dirs_in, findings, statements};
+use crate::recovery::abandoned::{UNCERTIFIED, author, data_dirs_in, findings, statements};
 use crate::recovery::ends;
 use crate::recovery::salvage::Given;
 
@@ -282,6 +282,8 @@ fn state_of(history: &Abandoned) -> &'static str {
 
 pub(super) fn to_json(history: &Abandoned) -> Value {
     let v1::AbandonedHistory { id, by, at_us, reason, salvage, .. } = &history.stored;
+    // Programs take `by` for the name in a certificate. A login name is only among the statements.
+    let by = if by.ends_with(UNCERTIFIED) { "" } else { by };
     let salvage = salvage.as_ref().map(|report| {
         let undecided = report.first_pending.iter().map(|one| json!({ "entry": one.entry, "why": one.why, "flag": one.flag, "command": one.command }));
         let left = report.left.iter().map(|left| json!({ "entries": left.entries, "reason": left.reason }));
