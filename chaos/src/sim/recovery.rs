@@ -137,17 +137,24 @@ mod tests {
     use super::script::Mishap;
     use super::*;
 
-    fn assert_recovers(script: Script) {
-        assert_eq!(run_script(0, script, None).unwrap().outcome.violations, [""; 0]);
+    /// In a build with mutants, the script also has to fail with the mistake that it guards against.
+    fn assert_recovers(script: Script, mistake: Mutant) {
+        let violations = || run_script(0, script, None).unwrap().outcome.violations;
+        assert_eq!(violations(), [""; 0]);
+        tercet_storage::mutants::plant(Some(mistake));
+        assert!(!mistake.is_planted() || !violations().is_empty());
     }
 
     #[test]
     fn an_inherited_hold_waits_for_the_salvage_of_an_older_history() {
-        assert_recovers(Script { has_second_disaster: true, ..Script::plain(Mishap::None) });
+        assert_recovers(
+            Script { has_second_disaster: true, ..Script::plain(Mishap::None) },
+            Mutant::OnlyNewestHistory,
+        );
     }
 
     #[test]
     fn a_directory_that_its_node_did_not_use_last_proves_nothing() {
-        assert_recovers(Script::plain(Mishap::FormerDirectory));
+        assert_recovers(Script::plain(Mishap::FormerDirectory), Mutant::FormerDirectoryCounts);
     }
 }
