@@ -36,7 +36,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Timing;
 use tercet_storage::index::Index;
-use tercet_storage::{LogError, LogPoint, SegmentLog};
+use tercet_storage::{LogPoint, SegmentLog};
 
 use agreement::Compared;
 use intake::Intake;
@@ -439,16 +439,6 @@ impl Group {
         self.ensure_undisputed()?;
         self.params.room.ensure(&self.params.log)?;
         self.ensure_reachable(self.class_of(command))
-    }
-
-    /// Reads the payload of a proposal from the log. None if the log does not hold it.
-    ///
-    /// # Errors
-    /// The log cannot be read.
-    pub fn proposal_bytes(&self, index: u64) -> Result<Option<bytes::Bytes>, LogError> {
-        let mut records =
-            self.params.log.read(self.params.group, index..index.saturating_add(1), usize::MAX)?;
-        Ok(records.pop().filter(|record| record.index == index).map(|record| record.payload))
     }
 
     /// The position of a journal's entry in the log. None if there is no such entry.

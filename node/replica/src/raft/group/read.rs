@@ -9,6 +9,7 @@ use openraft::ReadPolicy;
 use openraft::errors::RaftError;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_storage::LogError;
 use tercet_storage::mutants::Mutant;
 use tokio::time::Instant;
 
@@ -30,6 +31,16 @@ pub enum NoReadPoint {
 }
 
 impl Group {
+    /// Reads the payload of a proposal from the log. None if the log does not hold it.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn proposal_bytes(&self, index: u64) -> Result<Option<bytes::Bytes>, LogError> {
+        let mut records =
+            self.params.log.read(self.params.group, index..index.saturating_add(1), usize::MAX)?;
+        Ok(records.pop().filter(|record| record.index == index).map(|record| record.payload))
+    }
+
     /// Whether reading this record may wait for a store.
     pub(crate) fn is_offloaded(&self, index: u64) -> bool {
         self.params.log.archive().is_some_and(|archive| archive.is_offloaded(self.params.group, index))
