@@ -153,7 +153,7 @@ fn overlooked(count: u64, all: &[Abandoned], salvage: String, shell: &Shell) -> 
     let mut step = Step::run(BOOK, salvage);
     if !all.iter().any(|history| history.records_ends) {
         let why = "To leave some of them out, raise the level first: only then can the cluster record that decision.";
-        step = step.or(vec![Step::run(why, shell.tercet("level raise --to 5")).decision()]);
+        step = step.or(vec![Step::run(why, shell.tercet("level raise")).decision()]);
     }
     let summary = format!(
         "the sources hold {} that the cluster lacks",
