@@ -8,9 +8,9 @@
 //! | `opening`, `paying`, `settling`, `delivering` | what the house and its programs do |
 //! | `holding` | payments in two phases, and what the banks expect of their holds |
 //! | `intruder` | what the writer tries |
-//! | `banks`, `central_bank` | the oracle |
+//! | `banks`, `central_bank`, `waterfall` | the oracle |
 //!
-//! Invariant: the oracle sees only files, receipts and balances, and knows none of clearing's rules.
+//! Invariant: the oracle sees only files, receipts and balances, and takes its rules from the manual, not from clearing's code.
 
 mod banks;
 mod central_bank;
@@ -22,6 +22,7 @@ pub(super) mod opening;
 pub(super) mod paying;
 mod script;
 mod settling;
+mod waterfall;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The central bank: it executes each instruction once, and keeps everybody's cash.
 //!
 //! Invariants: one UETR is one transfer; the house never overdraws its account; nobody is repaid more than they gave; the cash agrees with
-//! the ledger.
+//! the ledger; shares, repayments, debts and the fund agree with the waterfall.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,8 @@ use tercet_proto::v1;
 
 use super::banks::Banks;
 use super::opening::HOUSE;
-use super::script::{BANKS, Script};
+use super::script::{BANKS, Script, weights};
+use super::waterfall::{Amounts, LatePayment, Loss, Waterfall, add};
 use super::{FUND, files_in};
 use crate::sim::cluster::Unmet;
 
@@ -42,6 +43,9 @@ pub(super) struct CentralBank {
     executed: Vec<Transfer>,
     /// By holder and currency. The banks begin with nothing, and have credit.
     cash: BTreeMap<(String, String), i64>,
+    /// The shares that are instructed, and not yet assigned to a loss, by session.
+    new_shares: BTreeMap<u32, Amounts>,
+    pub(super) waterfall: Waterfall,
 }
 
 fn transfers_in(name: &str, path: &Path) -> Option<Vec<(String, Transfer)>> {
@@ -66,7 +70,8 @@ fn transfers_in(name: &str, path: &Path) -> Option<Vec<(String, Transfer)>> {
 impl CentralBank {
     pub(super) fn new(script: &Script) -> Self {
         let fund = |currency: &&str| ((HOUSE.to_owned(), (*currency).to_owned()), script.fund);
-        Self { cash: script.currencies.iter().map(fund).collect(), ..Self::default() }
+        let waterfall = Waterfall::new(script.fund, weights().collect(), script.has_declared_accounts());
+        Self { cash: script.currencies.iter().map(fund).collect(), waterfall, ..Self::default() }
     }
 
     /// Takes the instructions in an operator's folder.
@@ -86,7 +91,16 @@ impl CentralBank {
             return Err(format!("cash: {transfer:?} names no participant"));
         }
         match self.instructed.insert(uetr, transfer.clone()) {
-            None => self.waiting.push(transfer),
+            None => {
+                if transfer.purpose == Purpose::Cover {
+                    add(
+                        self.new_shares.entry(transfer.session).or_default(),
+                        &transfer.bank,
+                        -transfer.amount,
+                    );
+                }
+                self.waiting.push(transfer);
+            }
             Some(earlier) if earlier == transfer => {}
             Some(earlier) => return Err(format!("cash: one UETR instructs {earlier:?} and {transfer:?}")),
         }
@@ -104,6 +118,37 @@ impl CentralBank {
     pub(super) fn paid_by(&self, failed: &Transfer) -> i64 {
         let all = self.executed.iter().chain(&self.waiting);
         all.filter(|one| one.amount < 0 && one.is_beside(failed)).map(|one| -one.amount).sum()
+    }
+
+    /// Records that a failed pay-in is covered, by the shares that were instructed since its session's last cover.
+    pub(super) fn record_cover(&mut self, failed: &Transfer, seq: u64, begun_after: u64) {
+        let shares = self.new_shares.remove(&failed.session).unwrap_or_default();
+        self.waterfall.record_loss(Loss {
+            session: failed.session,
+            currency: failed.currency.clone(),
+            defaulter: failed.bank.clone(),
+            amount: -failed.amount,
+            seq,
+            begun_after,
+            shares,
+        });
+    }
+
+    /// Records a late payment, and compares its session's executed repayments with the waterfall.
+    pub(super) fn check_repayment(&mut self, payment: LatePayment) -> Result<(), Unmet> {
+        let session = payment.session;
+        self.waterfall.record_late_payment(payment);
+        let mut repaid = Amounts::new();
+        for one in
+            self.executed.iter().filter(|one| one.purpose == Purpose::Repayment && one.session == session)
+        {
+            add(&mut repaid, &one.bank, one.amount);
+        }
+        let due = self.waterfall.repaid_in(session);
+        if repaid != due {
+            return Err(format!("waterfall: session {session} has repaid {repaid:?} instead of {due:?}"));
+        }
+        Ok(())
     }
 
     /// Moves money from the house to a bank, or the other way if `amount` is below 0.
@@ -157,6 +202,16 @@ impl CentralBank {
                     cash(HOUSE),
                     balance(FUND)
                 ));
+            }
+            let claims =
+                BANKS.map(|bank| (format!("{CLAIM}{bank}"), -self.waterfall.debt_of(bank, currency)));
+            for (account, due) in
+                claims.into_iter().chain([(FUND.to_owned(), self.waterfall.fund_in(currency))])
+            {
+                let shown = balance(&account);
+                if shown != due {
+                    return Err(format!("waterfall: {account} shows {shown} {currency} instead of {due}"));
+                }
             }
             for bank in BANKS {
                 // A bank still has what it owes, and lacks what it is owed.

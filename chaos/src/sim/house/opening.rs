@@ -60,9 +60,8 @@ impl House<'_> {
             .net
             .access()
             .send_replace(Some(Arc::new(Table::read(ACCESS).map_err(|why| why.to_string())?)));
-        // Without unique references, only declared accounts keep programs from posting to an alias.
         let accounts =
-            if script.has_unique_references { v1::AccountsRule::Free } else { v1::AccountsRule::Declared };
+            if script.has_declared_accounts() { v1::AccountsRule::Declared } else { v1::AccountsRule::Free };
         let journal = v1::CreateJournalRequest {
             name: JOURNAL.into(),
             currencies: script

@@ -7,6 +7,11 @@ use rand::seq::IndexedRandom;
 /// With two defaulters and two survivors that fail, one bank is still left to pay.
 pub(super) const BANKS: [&str; 5] = ["AAAACNBJ", "BBBBCNSH", "CCCCCNGZ", "DDDDCNBJ", "EEEECNSZ"];
 
+/// Each bank with its weight in the sharing of a loss.
+pub(super) fn weights() -> impl Iterator<Item = (String, i64)> {
+    BANKS.into_iter().map(str::to_owned).zip(1..)
+}
+
 /// How a payment reaches the house.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Channel {
@@ -103,6 +108,8 @@ pub(super) struct Script {
     /// What the fund holds in each currency.
     pub(super) fund: i64,
     pub(super) sessions: Vec<Session>,
+    /// Whether the sessions' defaults are covered one after the other, and not at the same time.
+    pub(super) covers_in_turn: bool,
     /// The payments that come after the settlement, just before the city is lost. Empty: it is not lost.
     pub(super) last_payments: Vec<Payment>,
     pub(super) hold_timeout_seconds: u32,
@@ -130,6 +137,7 @@ impl Script {
             accounts: BANKS.map(|_| pick(rng, [1, 1, 2, 3])),
             fund: pick(rng, [0, 3_000, 3_000, 1_000_000]),
             sessions: Vec::new(),
+            covers_in_turn: false,
             last_payments: Vec::new(),
             hold_timeout_seconds: pick(rng, [1, 1, 2]),
             // Large errors are rare, because they delay time-outs by a minute, which is expensive to simulate.
@@ -145,7 +153,14 @@ impl Script {
             script.last_payments.push(Payment { channel: Channel::Program, ..payment });
         }
         script.abandoned = (0..3).map(|at| script.draw_payment(rng, format!("A-{at}"))).collect();
+        // Without declared accounts, only a cover that begins after another one must know of its defaulter.
+        script.covers_in_turn = !script.has_declared_accounts() && rng.random();
         script
+    }
+
+    /// Without unique references, only declared accounts keep programs from posting to an alias.
+    pub(super) const fn has_declared_accounts(&self) -> bool {
+        !self.has_unique_references
     }
 
     /// A bank's POSITION accounts.
@@ -202,7 +217,7 @@ impl Script {
                 });
             }
         }
-        let default = rng.random_ratio(2, 3).then(|| NonPayment {
+        let default = rng.random_ratio(3, 4).then(|| NonPayment {
             currency: self.currencies[pick(rng, [0, 0, 1]) % self.currencies.len()],
             spreads: rng.random_ratio(1, 3),
             has_hasty_final: rng.random_ratio(1, 3),

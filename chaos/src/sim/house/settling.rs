@@ -1,5 +1,7 @@
 //! Two operators, or a program, settle both sessions at the same time, cover their defaults, and pass on late money.
 
+use std::ops::Range;
+
 use futures::future::{try_join, try_join_all};
 use futures::join;
 use tercet_clearing::settle::{self, CoverOrder, Order, RepayOrder};
@@ -11,7 +13,8 @@ use tercet_proto::v1::settlement::Stage;
 use super::central_bank::{Purpose, Transfer};
 use super::connection::OPERATORS;
 use super::opening::blocked;
-use super::script::{BANKS, NonPayment, Session};
+use super::script::{NonPayment, Session, weights};
+use super::waterfall::LatePayment;
 use super::{FUND, House, JOURNAL, typed};
 use crate::sim::cluster::Unmet;
 
@@ -25,6 +28,26 @@ fn currencies_of(session: &Session) -> Vec<&'static str> {
     currencies.sort_unstable();
     currencies.dedup();
     currencies
+}
+
+/// One of the three late payments of a failed pay-in, from 0.
+fn late_payment(failed: &Transfer, third: i64) -> LatePayment {
+    let debt = -failed.amount;
+    LatePayment {
+        session: failed.session,
+        defaulter: failed.bank.clone(),
+        amount: debt * (third + 1) / 3 - debt * third / 3,
+        reference: format!("LATE-{}-{third}", failed.session),
+    }
+}
+
+fn repay_order(payment: &LatePayment) -> RepayOrder {
+    RepayOrder {
+        defaulter: payment.defaulter.clone(),
+        amount: typed(payment.amount),
+        reference: payment.reference.clone(),
+        correct: false,
+    }
 }
 
 impl House<'_> {
@@ -48,7 +71,7 @@ impl House<'_> {
 
     pub(super) async fn settle(&self) -> Result<(), Unmet> {
         let sessions = &self.script.sessions;
-        let shares: String = BANKS.iter().zip(1..).map(|(bank, share)| format!("{bank},{share}\n")).collect();
+        let shares: String = weights().map(|(bank, share)| format!("{bank},{share}\n")).collect();
         std::fs::write(self.path("shares.csv"), format!("participant,share\n{shares}"))
             .map_err(|error| error.to_string())?;
         try_join_all(sessions.iter().map(|session| self.prepare(session))).await?;
@@ -60,18 +83,39 @@ impl House<'_> {
             Some((default, self.central_bank.borrow_mut().fail_largest(is_meant)?))
         };
         let defaults: Vec<_> = sessions.iter().filter_map(fail).collect();
-        try_join_all(
-            defaults
-                .iter()
-                .enumerate()
-                .map(|(operator, (default, failed))| self.cover_all(operator, *default, failed)),
-        )
-        .await?;
+        Box::pin(self.cover_defaults(&defaults)).await?;
         self.central_bank.borrow_mut().execute()?;
         try_join_all(sessions.iter().map(|session| self.finalise(session))).await?;
         self.check_cash().await?;
-        try_join_all(defaults.iter().map(|(default, failed)| self.repay_late(*default, failed))).await?;
+        try_join_all(defaults.iter().map(|(default, failed)| self.repay_late(*default, failed, 0..1)))
+            .await?;
+        if let [(first_default, first), (second_default, second)] = &defaults[..] {
+            Box::pin(self.misquote(*first_default, first, second)).await?;
+            Box::pin(self.misquote(*second_default, second, first)).await?;
+        }
+        try_join_all(defaults.iter().map(|(default, failed)| self.repay_late(*default, failed, 1..3)))
+            .await?;
         self.check_cash().await
+    }
+
+    /// Each operator covers the default of one session.
+    async fn cover_defaults(&self, defaults: &[(NonPayment, Transfer)]) -> Result<(), Unmet> {
+        let covers = defaults
+            .iter()
+            .enumerate()
+            .map(|(operator, (default, failed))| Box::pin(self.cover_all(operator, *default, failed)));
+        if self.script.covers_in_turn {
+            for cover in covers {
+                cover.await?;
+            }
+        } else {
+            try_join_all(covers).await?;
+        }
+        let central_bank = self.central_bank.borrow();
+        for _ in 0..central_bank.waterfall.covers_sparing_a_defaulter() {
+            self.count("covers that spare another session's defaulter");
+        }
+        central_bank.waterfall.check_shares()
     }
 
     async fn check_cash(&self) -> Result<(), Unmet> {
@@ -151,6 +195,7 @@ impl House<'_> {
 
     /// Covers a failed pay-in, and a share of that cover which fails, too.
     async fn cover_all(&self, operator: usize, default: NonPayment, failed: &Transfer) -> Result<(), Unmet> {
+        let begun_after = self.central_bank.borrow().waterfall.last_seq();
         if default.has_hasty_final {
             let hasty = self.say_final(1 - operator, failed.session, Some(&failed.currency));
             match join!(self.try_to_cover(operator, failed), hasty) {
@@ -162,17 +207,20 @@ impl House<'_> {
                 (_, settled) => self.count(settled.map(|_| "hasty FINALs")?),
             }
         }
-        self.cover(operator, failed).await?;
+        self.cover(operator, failed, begun_after).await?;
+        let begun_after = self.central_bank.borrow().waterfall.last_seq();
         let is_share = |one: &Transfer| one.purpose == Purpose::Cover && one.session == failed.session;
         let spread = default.spreads.then(|| self.central_bank.borrow_mut().fail_largest(is_share)).flatten();
         match spread {
-            Some(share) => self.cover(operator, &share).await.map(|()| self.count("covers of a share")),
+            Some(share) => {
+                self.cover(operator, &share, begun_after).await.map(|()| self.count("covers of a share"))
+            }
             None => Ok(()),
         }
     }
 
     /// Covers a failed pay-in. A FINAL that came too early is retracted first.
-    async fn cover(&self, operator: usize, failed: &Transfer) -> Result<(), Unmet> {
+    async fn cover(&self, operator: usize, failed: &Transfer, begun_after: u64) -> Result<(), Unmet> {
         let mut covered = self.try_to_cover(operator, failed).await;
         if covered.as_ref().is_err_and(is_settled_already) {
             let order =
@@ -185,9 +233,11 @@ impl House<'_> {
             self.count("retractions");
             covered = self.try_to_cover(operator, failed).await;
         }
-        covered.map_err(blocked("settle cover"))?;
+        let seq = covered.map_err(blocked("settle cover"))?;
         self.count("covers");
-        self.instruct()
+        self.instruct()?;
+        self.central_bank.borrow_mut().record_cover(failed, seq, begun_after);
+        Ok(())
     }
 
     /// Returns the cover's seq.
@@ -208,29 +258,63 @@ impl House<'_> {
     }
 
     /// The defaulter pays in thirds, and both operators pass each of them on.
-    async fn repay_late(&self, default: NonPayment, failed: &Transfer) -> Result<(), Unmet> {
-        let debt = -failed.amount;
-        for third in 0..default.thirds_repaid {
-            let amount = debt * (third + 1) / 3 - debt * third / 3;
-            if amount == 0 {
+    async fn repay_late(
+        &self,
+        default: NonPayment,
+        failed: &Transfer,
+        thirds: Range<i64>,
+    ) -> Result<(), Unmet> {
+        for third in thirds {
+            let payment = late_payment(failed, third);
+            if third >= default.thirds_repaid || payment.amount == 0 {
                 continue;
             }
-            self.central_bank.borrow_mut().pay(&failed.bank, &failed.currency, -amount);
-            let mut args = RepayOrder {
-                defaulter: failed.bank.clone(),
-                amount: typed(amount),
-                reference: format!("LATE-{}-{third}", failed.session),
-                correct: false,
-            };
+            self.central_bank.borrow_mut().pay(&failed.bank, &failed.currency, -payment.amount);
+            let mut args = repay_order(&payment);
             if default.is_mistyped && third == 0 {
-                self.repay(0, failed, &RepayOrder { amount: typed(amount * 2), ..args.clone() }).await?;
+                let mistyped = LatePayment { amount: payment.amount * 2, ..late_payment(failed, third) };
+                self.repay(0, failed, &repay_order(&mistyped)).await?;
+                self.central_bank.borrow_mut().check_repayment(mistyped)?;
                 self.count("corrected repayments");
                 args.correct = true;
             }
             try_join(self.repay(0, failed, &args), self.repay(1, failed, &args)).await?;
+            self.central_bank.borrow_mut().check_repayment(payment)?;
             self.count("repayments");
         }
         Ok(())
+    }
+
+    /// An operator quotes the first late payment of `repaid` again, for the `other` session. No more money has arrived.
+    async fn misquote(&self, default: NonPayment, repaid: &Transfer, other: &Transfer) -> Result<(), Unmet> {
+        let arrived = late_payment(repaid, 0);
+        let awaited = late_payment(other, 2);
+        if default.thirds_repaid == 0 || arrived.amount == 0 || repaid.currency != other.currency {
+            return Ok(());
+        }
+        let quoted = LatePayment {
+            amount: arrived.amount.min(awaited.amount),
+            reference: arrived.reference,
+            ..awaited
+        };
+        let args = repay_order(&quoted);
+        for anyway in [false, true] {
+            let order = Order { anyway, ..self.order(1, other.session, Some(&other.currency)) };
+            let tried =
+                self.command(OPERATORS[1], async |context| settle::repay(context, &order, &args).await).await;
+            // The operator overrides other risks as usual, but stops at one that names the reference.
+            let overrides = tried.is_err_and(|failure| {
+                failure.message.contains("--anyway") && !failure.message.contains(&args.reference)
+            });
+            if !overrides {
+                break;
+            }
+        }
+        self.count("references quoted for a second session");
+        self.instruct()?;
+        self.central_bank.borrow_mut().execute()?;
+        self.central_bank.borrow_mut().check_repayment(quoted)?;
+        self.check_cash().await
     }
 
     async fn repay(&self, operator: usize, failed: &Transfer, args: &RepayOrder) -> Result<(), Unmet> {
