@@ -133,6 +133,8 @@ mutants! {
     ChangesForgotten "changes-forgotten": "salvage ignores lost changes to the cluster",
     OnlyNewestHistory "only-newest-history": "a recovery counts as over when its newest history is closed",
     FormerDirectoryCounts "former-directory-counts": "a directory that its node did not use last counts as that voter's",
+    DefaulterShares "defaulter-shares": "a bank that has defaulted in another session is given a share of a loss",
+    RepaidInTwoSessions "repaid-in-two-sessions": "one late payment repays the covers of two sessions",
 }
 
 #[cfg(feature = "mutants")]

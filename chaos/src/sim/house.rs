@@ -49,7 +49,7 @@ use super::{Outcome, Tallied, panics, simulate};
 
 /// The mutants that only this simulation can find.
 #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 11] = [
+pub(super) const MUTANTS: [Mutant; 13] = [
     Mutant::RecordsTrusted,
     Mutant::ProgramsUnseen,
     Mutant::ReferencesUnclaimed,
@@ -57,6 +57,8 @@ pub(super) const MUTANTS: [Mutant; 11] = [
     Mutant::ConditionsIgnored,
     Mutant::SetOffForgotten,
     Mutant::RepaidTwice,
+    Mutant::DefaulterShares,
+    Mutant::RepaidInTwoSessions,
     Mutant::PlansUnread,
     Mutant::LostFilesIgnored,
     Mutant::TimeoutEarly,

@@ -14,6 +14,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
+use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, participant_of, refused};
 use super::claims::is_own;
@@ -210,7 +211,8 @@ async fn shortfalls(
     found.doubts.0.extend(exposure.found.doubts.0.iter().cloned());
     let has_defaulted = |bank: &str| {
         let is_same = |other: &str| books.is_same_bank(other, bank);
-        paid.keys().copied().chain(record.defaulters()).any(is_same) || exposure.is_in_default(books, bank)
+        paid.keys().copied().chain(record.defaulters()).any(is_same)
+            || (exposure.is_in_default(books, bank) && !Mutant::DefaulterShares.is_planted())
     };
     for source in &mut sources {
         if let Some(keeper) = &source.keeper

@@ -305,6 +305,7 @@ async fn mark_reference(task: &mut Task<'_>, repay: &Repay) -> Result<Vec<v1::En
         .and_then(|entry| serde_json::from_slice(&entry.payload).ok());
     match (marked, against_author(books, &used).await?) {
         (Some(Marked { session: own }), None) if own == session || repay.replaces.is_some() => {}
+        (Some(_), None) if Mutant::RepaidInTwoSessions.is_planted() => {}
         (Some(_), None) => {
             task.found.risks.push(format!(
                 "{} has repaid a cover of another session already, at seq {}",
