@@ -231,8 +231,11 @@ impl Journals for Connection {
     }
 
     fn access(&self) -> Reply<'_, v1::AccessTable> {
-        let table =
-            self.recorded_access().unwrap_or_else(|| v1::AccessTable { version: 1, toml: ACCESS.into() });
+        let table = self.recorded_access().unwrap_or_else(|| v1::AccessTable {
+            version: 1,
+            toml: ACCESS.into(),
+            ..Default::default()
+        });
         let denied = || {
             ClientError::Refused(Refusal::new(Reason::PermissionDenied, "", "only operators see the table"))
         };

@@ -16,6 +16,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::{notice, print, warn};
 use crate::common::views::{NodeView, ask_all};
+use tercet_ledger::access::unmatched::{self, Unmatched};
 use tercet_ledger::access::{Table, forcing_line};
 
 /// `tercet access VERB`.
@@ -94,7 +95,7 @@ pub(crate) struct ApplyArgs {
 pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
     match command {
         AccessCommand::Show(args) => {
-            let v1::AccessTable { version, toml } = args.endpoint.connect()?.access().await?;
+            let v1::AccessTable { version, toml, .. } = args.endpoint.connect()?.access().await?;
             if args.json {
                 return print(&json!({ "version": version, "toml": toml }).to_string());
             }
@@ -111,7 +112,9 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
             let table = Table::parse(&toml)
                 .map_err(|why| Failure::input(format!("{}: {why}", args.file.display())))?;
             let client = args.endpoint.connect()?;
-            let follows = client.access().await?.version;
+            let in_force = client.access().await?;
+            let follows = in_force.version;
+            let warned = warn_of_holders(&toml, &table, &in_force);
             let toml =
                 if args.force { format!("{}\n{}", toml.trim_end(), forcing_line(follows)) } else { toml };
             let request = v1::SetAccessRequest { toml, follows };
@@ -130,9 +133,23 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
                     _ => return Err(error.into()),
                 },
             };
+            for warning in now.warnings.iter().filter(|warning| !warned.contains(*warning)) {
+                warn(warning);
+            }
             print(&format!("the access table is version {} now", now.version))
         }
     }
+}
+
+/// Warns of unmatched names before anybody signs the table, and returns the warnings. Only the node can check the names of journals.
+fn warn_of_holders(toml: &str, table: &Table, in_force: &v1::AccessTable) -> BTreeSet<String> {
+    let old = Table::read(&in_force.toml).unwrap_or_default();
+    let warnings: BTreeSet<String> =
+        unmatched::find(toml, table, &old, None).iter().map(Unmatched::warning).collect();
+    for warning in &warnings {
+        warn(warning);
+    }
+    warnings
 }
 
 /// What is lost with the nodes that a table denies, although class city goes on. Nothing is said to a caller that may not ask the nodes.

@@ -12,6 +12,7 @@ use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tokio::time::sleep;
 
+use crate::access::unmatched::{self, Inventory, KnownJournal, Unmatched};
 use crate::access::{Role, Table};
 use crate::keys::SledKeys;
 use crate::ledger::{AccessText, Command, CommandView, Ledger, ProposalView};
@@ -166,7 +167,7 @@ pub(super) async fn follow(node: Arc<Node>) {
 /// RECOVERING while group 0 does not run here.
 pub fn show(node: &Node) -> Result<v1::AccessTable, Refusal> {
     let AccessText { version, toml } = present(node)?;
-    Ok(v1::AccessTable { version, toml })
+    Ok(v1::AccessTable { version, toml, warnings: Vec::new() })
 }
 
 /// Checks that the nodes which a table leaves can replace it: a denied one counts as lost. With a serial number only a certificate is denied, and
@@ -177,6 +178,49 @@ fn ensure_replaceable(table: &Table, voters: &BTreeSet<u64>) -> Result<(), Strin
         return Ok(());
     }
     Err(format!("it leaves {left} of {} voters: without a majority it could never be replaced", voters.len()))
+}
+
+/// Maximum number of journals that are listed under one lock of a ledger.
+const JOURNALS_AT_ONCE: usize = 256;
+
+/// Lists what this node has applied. It asks no other node, so a group without a leader cannot delay a denial.
+fn inventory(node: &Node) -> Result<Inventory, Refusal> {
+    let mut journals: Vec<KnownJournal> = Vec::new();
+    for id in 0..node.groups.count() {
+        let group = node.group(id)?;
+        let mut after: Option<String> = None;
+        loop {
+            let listed = journals.len();
+            let ledger = group.state().ledger();
+            for journal in ledger.journals(after.as_deref()).take(JOURNALS_AT_ONCE) {
+                let is_production = journal.to_proto(journal.head(), u64::MAX).production;
+                journals.push(KnownJournal { name: journal.name().to_string(), is_production });
+            }
+            let Some(last) = journals[listed..].last() else { break };
+            after = Some(last.name.clone());
+        }
+    }
+    // Retired nodes count, because their certificates stay valid.
+    let topology = node.topology.without_retired(|_| true);
+    Ok(Inventory { journals, nodes: topology.nodes.iter().map(|one| one.id).collect() })
+}
+
+/// Returns a warning for each name of a new table that matches nothing, or refuses the first one that endangers a production journal.
+async fn check_names(node: &Node, toml: String, table: Table) -> Result<Vec<String>, Refusal> {
+    let refused = |why: String| Refusal::new(Reason::AccessRefused, "toml", why);
+    let old = in_force(&present(node)?).unwrap_or_default();
+    let known = inventory(node);
+    let unchecked = known
+        .as_ref()
+        .err()
+        .map(|why| format!("the names of journals and nodes were not checked: {}", why.message));
+    let found = run_blocking(move || unmatched::find(&toml, &table, &old, known.as_ref().ok()))
+        .await
+        .map_err(|_| refused("its names could not be checked: apply it again".into()))?;
+    match found.iter().find_map(Unmatched::refusal) {
+        Some(why) => Err(refused(why)),
+        None => Ok(found.iter().map(Unmatched::warning).chain(unchecked).collect()),
+    }
 }
 
 /// Replaces the table; runs on the leader of group 0.
@@ -200,11 +244,16 @@ pub async fn set(node: &Node, request: v1::SetAccessRequest) -> Result<v1::Acces
             })?;
         }
     }
+    let warnings = check_names(node, toml.clone(), table.clone()).await?;
     if !toml.ends_with(&crate::access::forcing_line(follows)) {
         safety::ensure_deniable(node, &table).await?;
     }
     zero.carry_out(&Command::SetAccess { follows, toml }).await?;
-    show(node)
+    // The new table may end the caller's connection before the answer arrives.
+    for warning in &warnings {
+        tracing::warn!("the new access table: {warning}");
+    }
+    Ok(v1::AccessTable { warnings, ..show(node)? })
 }
 
 #[cfg(test)]

@@ -62,7 +62,11 @@ impl Connection {
     /// The access table in the log, if the simulation has put one there.
     pub(super) fn recorded_access(&self) -> Option<v1::AccessTable> {
         let table = self.leader(0)?.group(0)?.state().ledger().access().clone();
-        (table.version > 0).then_some(v1::AccessTable { version: table.version, toml: table.toml })
+        (table.version > 0).then_some(v1::AccessTable {
+            version: table.version,
+            toml: table.toml,
+            ..Default::default()
+        })
     }
 }
 

@@ -331,7 +331,7 @@ mod tests {
         let grant = |roles: &str| {
             let toml =
                 format!(r#"grants = [{{ who = "human/li.wei", roles = [{roles}], journals = ["notes"] }}]"#);
-            v1::AccessTable { version: 1, toml }
+            v1::AccessTable { version: 1, toml, ..Default::default() }
         };
         let with = |code: &str| {
             let currencies = vec![v1::Currency { code: code.into(), ..Default::default() }];
