@@ -447,6 +447,8 @@ impl Topology {
                 .collect(),
             level: 0,
             retired_nodes: Vec::new(),
+            open_recovery: String::new(),
+            alone: false,
             preferred_zone: self
                 .zones_by_preference()
                 .first()

@@ -43,6 +43,7 @@ pub fn journal(name: &str, class: v1::DurabilityClass) -> v1::CreateJournalReque
         late: LateRule::Roll.into(),
         days: DaysRule::Sessions.into(),
         plain_names: false,
+        production: false,
     }
 }
 

@@ -106,12 +106,16 @@ fn advice_for(refusal: &Refusal) -> Option<&'static str> {
 /// `REASON: field: message (seq 7, key x)`
 pub fn describe_refusal(refusal: &Refusal) -> String {
     let mut text = format!("{}: {refusal}", refusal.reason.as_str());
-    if !refusal.metadata.is_empty() {
+    if !refusal.metadata.is_empty() && !refusal.metadata.contains_key("doubt") {
         let facts: Vec<String> =
             refusal.metadata.iter().map(|(key, value)| format!("{key} {value}")).collect();
         text.push_str(&format!(" ({})", facts.join(", ")));
     }
-    if let Some(advice) = advice_for(refusal) {
+    if let Some(doubt) = refusal.metadata.get("doubt") {
+        text.push_str(&format!(
+            "; if it is meant, an operator can override that with --anyway={doubt} --reason TEXT"
+        ));
+    } else if let Some(advice) = advice_for(refusal) {
         text = format!("{}; {advice}", text.trim_end_matches('.'));
     }
     // The names in it were chosen by other people, so hidden characters are escaped.

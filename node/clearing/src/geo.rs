@@ -5,6 +5,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use futures::TryStreamExt;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
@@ -13,10 +14,13 @@ use tercet_proto::v1::append_request::OnRefusal;
 
 use crate::context::Journals;
 use crate::failure::Failure;
-use crate::once::{append_as, append_named};
+use crate::once::{append_as, append_named, booked, is_refused_as};
 
 /// How long `--anyway` waits for the remote site.
 const REMOTE_WAIT: Duration = Duration::from_secs(3);
+
+/// How an operator goes on if the remote site does not answer.
+pub const WITHOUT_REMOTE_SITE: &str = "--anyway goes on without the remote site (in a production journal: --anyway=no-remote-site --reason TEXT)";
 
 /// Where an entry is known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +51,7 @@ pub async fn append_geo(
         booked_key.get_or_init(|| receipt.key.clone());
         Ok(receipt)
     };
-    place(client, append, anyway).await
+    place(client, journal, entry, append, anyway).await
 }
 
 /// Like [`append_geo`], for one request of several entries, whose keys must be free and whose conditions must hold. The receipt is that of the last.
@@ -68,7 +72,8 @@ pub(crate) async fn append_all_geo(
             attempts: 1,
         })
     };
-    place(client, append, anyway).await
+    let last = entries.last().cloned().unwrap_or_default();
+    place(client, journal, &last, append, anyway).await
 }
 
 /// A request that is booked as a whole, if its conditions hold.
@@ -98,8 +103,46 @@ pub(crate) async fn strongest_class(client: &dyn Journals) -> Result<DurabilityC
     Ok(if has_one_site { DurabilityClass::City } else { DurabilityClass::Geo })
 }
 
+/// The receipt of an entry that is booked already, without an attestation.
+async fn earlier_receipt(
+    client: &dyn Journals,
+    journal: &str,
+    entry: &v1::Entry,
+) -> Result<Option<v1::Receipt>, ClientError> {
+    let stored =
+        booked(client, journal, &entry.key).await?.filter(|stored| stored.entry.as_ref() == Some(entry));
+    Ok(stored.map(|stored| v1::Receipt {
+        seq: stored.seq,
+        key: entry.key.clone(),
+        replayed: true,
+        ..Default::default()
+    }))
+}
+
+/// Where an entry is, by reads alone. It waits a moment for the remote site.
+pub(crate) async fn reach_of(client: &dyn Journals, journal: &str, seq: u64) -> Result<Reach, ClientError> {
+    if client.topology().await?.alone {
+        return Ok(Reach::Alone);
+    }
+    let durability_class = strongest_class(client).await?.into();
+    let request = v1::ReadRequest {
+        journal: journal.to_owned(),
+        from_seq: seq,
+        to_seq: seq,
+        durability_class,
+        ..Default::default()
+    };
+    match client.read(request).try_next().await {
+        Err(error) if is_refused_as(&error, Reason::PlacementUnreachable) => Ok(Reach::CityOnly),
+        read => Ok(read?.map_or(Reach::CityOnly, |_| Reach::EverySite)),
+    }
+}
+
+/// `last` is the last entry of what `append` sends.
 async fn place<F>(
     client: &dyn Journals,
+    journal: &str,
+    last: &v1::Entry,
     append: impl Fn(DurabilityClass) -> F,
     anyway: bool,
 ) -> Result<(v1::Receipt, Reach), Failure>
@@ -111,7 +154,10 @@ where
     }
     let receipt = if anyway {
         // Class city goes first: an entry that was stored as class geo gets no receipt without the remote site.
-        let in_city = append(DurabilityClass::City).await?;
+        let in_city = match earlier_receipt(client, journal, last).await? {
+            Some(receipt) => receipt,
+            None => append(DurabilityClass::City).await?,
+        };
         match tokio::time::timeout(REMOTE_WAIT, append(DurabilityClass::Geo)).await {
             Ok(Ok(receipt)) => v1::Receipt { attestation: receipt.attestation, ..in_city },
             _ => in_city,
@@ -122,7 +168,7 @@ where
             let may_be_remote = is_unplaced || matches!(error, ClientError::Unknown { .. });
             let mut failure = Failure::from(error);
             if may_be_remote {
-                failure.message.push_str("; --anyway goes on without the remote site");
+                failure.message = format!("{}; {WITHOUT_REMOTE_SITE}", failure.message);
             }
             failure
         })?

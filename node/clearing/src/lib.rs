@@ -25,6 +25,8 @@ pub mod import;
 #[doc(hidden)]
 pub mod once;
 #[doc(hidden)]
+pub mod overrides;
+#[doc(hidden)]
 pub mod participants;
 #[doc(hidden)]
 pub mod schedule;

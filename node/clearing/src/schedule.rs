@@ -12,7 +12,7 @@ use tercet_proto::canonical::BusinessDate;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-pub use self::run::{Run, State, Tell};
+pub use self::run::{Run, State, Tell, calendar_waivers};
 use crate::context::Journals;
 use crate::failure::Failure;
 use crate::{once, records};

@@ -56,7 +56,7 @@ pub use self::finalise::finalise;
 pub use self::order::{AfterRestore, Decisions, Done, Order};
 pub use self::outline::outline;
 pub use self::plan::Nets;
-pub use self::prepare::prepare;
+pub use self::prepare::{assess_prepared, prepare};
 pub use self::repay::{Repaid, RepayOrder, repay};
 pub use self::sources::{Debtor, LargestDebtors};
 pub use self::stages::Reached;

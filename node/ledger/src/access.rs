@@ -25,7 +25,6 @@
 //! Invariants: a table always leaves somebody who may replace it, and enough people for every approval; whoever replaces it can neither append
 //! nor audit nor read the log; a name or pattern matches exactly, or by its beginning if it ends with `*`.
 
-mod likeness;
 #[doc(hidden)]
 pub mod unmatched;
 

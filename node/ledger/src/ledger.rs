@@ -17,6 +17,7 @@
 //! | `accounts`, `balances`, `holds`, `reversals`, `days` | the parts of a journal |
 //! | `clearing` | applies entries of level 2: `settlements`, `seals`, and amendments of the `options` |
 //! | `conditions`, `references`, `by_account` | the rules of level 4: conditions on an append, unique references, FINAL by account |
+//! | `production` | the rules of a production journal that need its state |
 //! | `fates` | how holds have ended |
 //! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
@@ -70,6 +71,7 @@ mod operations;
 mod options;
 mod outlook;
 mod policies;
+mod production;
 mod rebirth;
 mod references;
 mod regime;
@@ -115,6 +117,8 @@ pub use command::{
     AppendView, Command, CommandView, Commands, Entries, PROPOSAL_VERSION, PreparedCommand, ProposalBuilder,
     ProposalHeader, ProposalView,
 };
+#[doc(hidden)]
+pub use conditions::UnknownName;
 pub use conversion::{Converted, Portion};
 pub use day_builder::DayBuilder;
 pub use day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};

@@ -56,3 +56,7 @@ pub const PAYMENT_RULES: u16 = 5;
 /// The level from which the cluster records where the logs of an abandoned history end, and new evidence opens a closed history again.
 #[doc(hidden)]
 pub const RECORDED_ENDS: u16 = 5;
+
+/// The level that a production journal needs.
+#[doc(hidden)]
+pub const PRODUCTION: u16 = 5;

@@ -7,14 +7,18 @@
 //! | [`epoch`] | which history of the ledger a node belongs to |
 //! | [`access`], [`approval`], [`audit`] | who may do what; what others have to approve first; where it is recorded |
 //! | [`level`] | what a cluster may write |
+//! | [`doubts`] | what stops an irreversible step in a production journal, and how it is waived |
 //! | [`payment`] | who pays whom in an entry, and under which name |
 
 pub mod access;
 pub mod approval;
 pub mod audit;
+#[doc(hidden)]
+pub mod doubts;
 pub mod epoch;
 pub mod ledger;
 pub mod level;
+mod likeness;
 #[doc(hidden)]
 pub mod old_ends;
 #[doc(hidden)]

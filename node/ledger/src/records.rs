@@ -2,7 +2,7 @@
 //!
 //! They are defined here because the node enforces rules about them for every caller.
 //!
-//! Invariants: these names never change; only the exact forms are reserved, so a writer keeps keys such as `settle-4711`.
+//! Invariants: these names never change; only the exact forms and their look-alikes are reserved, so a writer keeps keys such as `settle-4711`.
 
 mod aliases;
 mod reserved;
@@ -10,6 +10,7 @@ mod reserved;
 use tercet_base::hex;
 use tercet_proto::canonical::sha256;
 use tercet_proto::limits::MAX_ACCOUNT_BYTES;
+use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1::AccountRule;
 use tercet_proto::v1::account_rule::{Role, Status};
 
@@ -36,6 +37,10 @@ pub const CALENDAR: &str = "calendar";
 /// The `instruction_id` of a DAY_SEAL whose date's pack shows each POST with the references of its hold.
 pub const PACK_WITH_HOLDS: &str = "pack-2";
 
+/// The key of the amendment with which a production journal is created.
+pub const PRODUCTION: &str = "tercet-production";
+/// The beginning of the key of a NOTE that overrides a doubt.
+pub(crate) const WAIVER: &str = "tercet-waiver-";
 const HOLD_TIMEOUT: &str = "tercet-timeout-";
 const HOLD_SALVAGED: &str = "tercet-salvaged-hold-";
 
@@ -135,12 +140,19 @@ pub fn is_salvaged_hold_key(key: &str) -> bool {
     key.strip_prefix(HOLD_SALVAGED).is_some_and(is_id)
 }
 
+/// Whether a key is one of those that waivers have.
+#[must_use]
+pub fn is_waiver_key(key: &str) -> bool {
+    key.strip_prefix(WAIVER).is_some_and(is_numbered_id)
+}
+
 fn is_hold_record(key: &str) -> bool {
-    let is_timeout = |rest: &str| {
-        let (id, attempt) = rest.split_once('-').unwrap_or((rest, "1"));
-        is_id(id) && is_number(attempt)
-    };
-    key.strip_prefix(HOLD_TIMEOUT).is_some_and(is_timeout) || is_salvaged_hold_key(key)
+    key.strip_prefix(HOLD_TIMEOUT).is_some_and(is_numbered_id) || is_salvaged_hold_key(key)
+}
+
+fn is_numbered_id(text: &str) -> bool {
+    let (id, attempt) = text.split_once('-').unwrap_or((text, "1"));
+    is_id(id) && is_number(attempt)
 }
 
 fn is_id(text: &str) -> bool {
@@ -158,7 +170,7 @@ fn is_currency(text: &str) -> bool {
 /// Whether only a clearing operator may use a key, or link to the entry that has it.
 #[must_use]
 pub fn is_reserved_key(key: &str) -> bool {
-    let Some(rest) = key.strip_prefix("settle-") else { return is_hold_record(key) };
+    let Some(rest) = key.strip_prefix("settle-") else { return is_hold_record(key) || is_waiver_key(key) };
     let numbers = |texts: &[&str]| texts.iter().all(|text| is_number(text));
     match rest.split('-').collect::<Vec<_>>()[..] {
         ["restored" | "decision", seq, number] => numbers(&[seq, number]),
@@ -173,6 +185,31 @@ pub fn is_reserved_key(key: &str) -> bool {
         },
         _ => false,
     }
+}
+
+/// Whether a key is reserved or belongs to delivery, or looks like such a key.
+#[must_use]
+pub fn resembles_reserved_key(key: &str) -> bool {
+    let plain = plain_form(key);
+    is_reserved_key(&plain) || is_delivery_key(&plain)
+}
+
+/// Whether Tercet's own commands need exactly this key. An older look-alike must not block them.
+pub(crate) fn is_own_key(key: &str) -> bool {
+    let is_import_note = |prefix: &&str| key.starts_with(prefix);
+    is_reserved_key(key)
+        || is_delivery_key(key)
+        || [IMPORT_CLAIM, IMPORT_SUMMARY, IMPORT_MESSAGE, IMPORT_DEFINITION, IMPORT_REJECTED]
+            .iter()
+            .any(is_import_note)
+}
+
+/// The same for the name of an account.
+pub(crate) fn is_own_account(name: &str) -> bool {
+    name == CASH
+        || [CLAIM, SHARE, DRAWN, ALIAS, DELEGATE, RESERVED, FEES]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
 }
 
 /// The session and the currency of the key of a step's last entry, which has the step's record.

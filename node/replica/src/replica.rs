@@ -21,6 +21,7 @@
 //! | `search`, `build_search` | the index of references and accounts; keeps it up to date |
 //! | `pace` | lets the building of both yield to appends |
 //! | `hold_timeouts`, `burst` | voids the holds whose time-out has passed; tells whether very many have |
+//! | `guards` | whether a recovery is open; who assesses a settlement |
 //! | `epochs` | the node's state in its epoch |
 //! | `original` | recognises the part of a restored log that another cluster has written |
 //!
@@ -40,6 +41,7 @@ pub mod disk;
 pub mod epochs;
 pub mod exposure;
 pub mod groups;
+mod guards;
 mod hold_timeouts;
 pub mod leadership;
 mod level;
@@ -164,6 +166,7 @@ pub struct Replica {
     timeout_burst: parking_lot::Mutex<burst::Burst>,
     keep_local_days: OnceLock<u32>,
     access: OnceLock<watch::Receiver<Option<Arc<Table>>>>,
+    assessor: OnceLock<guards::Assessor>,
     expects_raise: AtomicBool,
     /// See [`Replica::leader_changes`].
     leader_changes: AtomicU64,
@@ -243,6 +246,7 @@ impl Replica {
             timeout_burst: parking_lot::Mutex::default(),
             keep_local_days: OnceLock::new(),
             access: OnceLock::new(),
+            assessor: OnceLock::new(),
             expects_raise,
             leader_changes: AtomicU64::new(0),
             free_bytes,

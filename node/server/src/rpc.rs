@@ -34,6 +34,7 @@ mod settlement;
 mod stopping;
 
 pub(crate) use self::guard::may_scrape;
+pub(crate) use self::settlement::with_assessor;
 
 use std::cmp::Ordering;
 

@@ -355,7 +355,7 @@ impl Server {
         attach::attach_stores(&log, &identity, &offload);
         let (stopping, stop) = watch::channel(false);
         let node = match build_node(topology, name, identity, opened, descriptors, clock, stop).await {
-            Ok(node) => Arc::new(Node { joins, overwrites, unencrypted, ..node }),
+            Ok(node) => crate::rpc::with_assessor(Node { joins, overwrites, unencrypted, ..node }),
             Err(error) => return Err(given_up(&log, &dir, error)),
         };
         for (peer, distance) in distances {

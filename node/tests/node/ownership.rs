@@ -87,6 +87,8 @@ const LAYERS: &[&str] = &[
     "copy_on_write",
     "placement",
     "records",
+    "doubts",
+    "likeness",
     "ledger",
     "access",
     "approval",

@@ -5,8 +5,9 @@
 //! ```text
 //! SETTLEMENT   session u32, currency 3 bytes, stage u8 (1 prepared, 2 final, 3 retracted, 4 corrected), reference text8
 //! DAY_SEAL     date u32, day hash 32, previous day hash 32
-//! AMENDMENT    rules u8 (1 session caps, 2 unique references, 4 settlement by account, 8 hold time-out, 16 release of inherited holds),
-//!              currencies u8 count, each: code 3 bytes, digits u8; with 8: seconds u32
+//! AMENDMENT    rules u8 (1 session caps, 2 unique references, 4 settlement by account, 8 hold time-out, 16 release of inherited holds,
+//!              32 production, only with 1, 2 and 4), currencies u8 count, each: code 3 bytes, digits u8; with 8: seconds u32;
+//!              with 32: edition u8 (1)
 //! ```
 
 use bytes::Bytes;
@@ -183,6 +184,11 @@ impl SealView {
     }
 }
 
+/// The bit of a production journal, with those of the rules that it includes.
+const PRODUCTION_RULES: u8 = 32 | 4 | 2 | 1;
+/// What `production` means never changes. Further rules would be another edition.
+const PRODUCTION_EDITION: u8 = 1;
+
 /// The body of an AMENDMENT entry, read in place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AmendmentView<'a> {
@@ -200,6 +206,9 @@ pub struct AmendmentView<'a> {
     /// Whether it lets inherited and salvaged holds time out.
     #[doc(hidden)]
     pub release_inherited_holds: bool,
+    /// Whether it makes the journal a production journal.
+    #[doc(hidden)]
+    pub production: bool,
     currencies: &'a [[u8; 4]],
 }
 
@@ -219,7 +228,11 @@ impl<'a> AmendmentView<'a> {
         };
         let has_content = rules > 0 || count > 0;
         let hold_timeout_seconds = (rules & 8 != 0).then(|| reader.u32("amendment")).transpose()?;
-        if rules > 0b1_1111
+        let production = rules & 32 != 0;
+        if rules > 0b11_1111
+            || production
+                && (rules & PRODUCTION_RULES != PRODUCTION_RULES
+                    || reader.u8("amendment")? != PRODUCTION_EDITION)
             || hold_timeout_seconds > Some(MAX_HOLD_TIMEOUT_SECONDS)
             || !has_content
             || count > MAX_CURRENCIES
@@ -235,6 +248,7 @@ impl<'a> AmendmentView<'a> {
             settle_by_account,
             hold_timeout_seconds,
             release_inherited_holds,
+            production,
             currencies,
         })
     }
@@ -246,7 +260,8 @@ impl<'a> AmendmentView<'a> {
             | u8::from(body.unique_references) << 1
             | u8::from(body.settle_by_account) << 2
             | u8::from(body.hold_timeout_seconds.is_some()) << 3
-            | u8::from(body.release_inherited_holds) << 4;
+            | u8::from(body.release_inherited_holds) << 4
+            | if body.production { PRODUCTION_RULES } else { 0 };
         if body.hold_timeout_seconds > Some(MAX_HOLD_TIMEOUT_SECONDS) {
             let why = format!(
                 "a time-out is at most {MAX_HOLD_TIMEOUT_SECONDS} seconds; give longer holds an expires_on"
@@ -276,6 +291,7 @@ impl<'a> AmendmentView<'a> {
             out.push(digits.ok_or_else(|| invalid(&format!("{field}.digits"), why))?);
         }
         out.extend(body.hold_timeout_seconds.into_iter().flat_map(u32::to_le_bytes));
+        out.extend(body.production.then_some(PRODUCTION_EDITION));
         Ok(())
     }
 
@@ -289,6 +305,7 @@ impl<'a> AmendmentView<'a> {
             settle_by_account,
             hold_timeout_seconds,
             release_inherited_holds,
+            production,
             ..
         } = *self;
         v1::Amendment {
@@ -298,6 +315,7 @@ impl<'a> AmendmentView<'a> {
             settle_by_account,
             hold_timeout_seconds,
             release_inherited_holds,
+            production,
         }
     }
 }

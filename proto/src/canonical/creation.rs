@@ -92,10 +92,21 @@ impl JournalRules {
             let message = format!("{value} is not known");
             T::try_from(value).map_err(|_| Refusal::new(Reason::RequestMalformed, field, message))
         }
+        let accounts = known::<AccountsRule>(request.accounts, "accounts")?;
+        let rolls_late = known::<LateRule>(request.late, "late")? == LateRule::Roll;
+        let days = known::<DaysRule>(request.days, "days")?;
+        let is_production = accounts == AccountsRule::DeclaredForProduction;
+        if request.production && !is_production {
+            let message = "a production journal needs DECLARED_FOR_PRODUCTION, which a node that would ignore `production` refuses";
+            return Err(Refusal::new(Reason::RequestMalformed, "accounts", message));
+        }
+        if is_production && days == DaysRule::Labels {
+            return Err(Refusal::new(Reason::RequestMalformed, "days", "a production journal has sessions"));
+        }
         let rules = Self {
-            declared_accounts: known::<AccountsRule>(request.accounts, "accounts")? == AccountsRule::Declared,
-            rolls_late: known::<LateRule>(request.late, "late")? == LateRule::Roll,
-            has_sessions: known::<DaysRule>(request.days, "days")? == DaysRule::Sessions,
+            declared_accounts: is_production || accounts == AccountsRule::Declared,
+            rolls_late,
+            has_sessions: is_production || days == DaysRule::Sessions,
         };
         if rules.rolls_late && !rules.has_sessions {
             let message = "only a journal with days = SESSIONS can roll late payments";

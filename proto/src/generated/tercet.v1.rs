@@ -534,6 +534,11 @@ pub struct Amendment {
     /// be among the lost entries. This lets those that are booked so far time out now. Level 4.
     #[prost(bool, tag = "6")]
     pub release_inherited_holds: bool,
+    /// Makes it a production journal, for good: docs/clearing/production.md. It includes session_caps, unique_references and
+    /// settle_by_account, and is read back with them. The journal needs declared accounts, sessions, and a floor in every currency for each
+    /// POSITION account that is not closed. Level 5. Set no other field: an older node then refuses the amendment as empty.
+    #[prost(bool, tag = "7")]
+    pub production: bool,
 }
 /// A gRPC status as data.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -800,6 +805,11 @@ pub struct Journal {
     /// POSTs of one hold, and of repetitions within a request. 0: there is none.
     #[prost(uint64, tag = "20")]
     pub payment_rules_from: u64,
+    /// Whether it is a production journal, and the seq of the amendment that has made it one.
+    #[prost(bool, tag = "21")]
+    pub production: bool,
+    #[prost(uint64, tag = "22")]
+    pub production_from: u64,
 }
 /// Nested message and enum types in `Journal`.
 pub mod journal {
@@ -1302,6 +1312,9 @@ pub enum AccountsRule {
     Free = 1,
     /// By an ACCOUNT entry. Postings to other accounts are refused as ACCOUNT_UNKNOWN.
     Declared = 2,
+    /// Only in CreateJournalRequest: as DECLARED, and it implies `production`. An older node refuses this value, so it cannot create a
+    /// journal without the protections.
+    DeclaredForProduction = 3,
 }
 impl AccountsRule {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1313,6 +1326,7 @@ impl AccountsRule {
             Self::Unspecified => "ACCOUNTS_RULE_UNSPECIFIED",
             Self::Free => "FREE",
             Self::Declared => "DECLARED",
+            Self::DeclaredForProduction => "DECLARED_FOR_PRODUCTION",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1321,6 +1335,7 @@ impl AccountsRule {
             "ACCOUNTS_RULE_UNSPECIFIED" => Some(Self::Unspecified),
             "FREE" => Some(Self::Free),
             "DECLARED" => Some(Self::Declared),
+            "DECLARED_FOR_PRODUCTION" => Some(Self::DeclaredForProduction),
             _ => None,
         }
     }
@@ -1411,6 +1426,10 @@ pub struct CreateJournalRequest {
     /// Refuses every key, account and participant that is not plain (see Entry). Needs level 2: LEVEL_REFUSED below it.
     #[prost(bool, tag = "8")]
     pub plain_names: bool,
+    /// Creates a production journal: it has declared accounts, sessions, and Amendment.production as seq 1. `accounts` must be
+    /// DECLARED_FOR_PRODUCTION. Level 5.
+    #[prost(bool, tag = "9")]
+    pub production: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetJournalRequest {
@@ -1597,6 +1616,9 @@ pub struct AppendResponse {
     /// The request's net_limits, if the node has obeyed it.
     #[prost(bool, tag = "2")]
     pub net_limits: bool,
+    /// For people: what a production journal would have refused, such as a condition that names no account.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendStreamResponse {
@@ -2021,10 +2043,12 @@ pub struct SettlementPlan {
     pub pay_in: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub pay_out: ::prost::alloc::string::String,
-    /// Append this before any money moves. It is absent once the session is prepared. If it is refused as CONDITION_FAILED, plan again.
+    /// Append this, and plan again before any money moves. It is absent once PREPARED is in every site. If it is refused as
+    /// CONDITION_FAILED, plan again, too.
     #[prost(message, optional, tag = "7")]
     pub prepare: ::core::option::Option<AppendRequest>,
-    /// Append this when the money has moved. It is absent once the session is FINAL.
+    /// Append this when the money has moved. It is absent once the session is FINAL. After a later cover, repayment or retraction it is
+    /// refused as CONDITION_FAILED.
     #[prost(message, optional, tag = "8")]
     pub finalise: ::core::option::Option<AppendRequest>,
     #[prost(message, repeated, tag = "9")]
@@ -2066,6 +2090,12 @@ pub struct SettlementRisk {
     pub currency: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
     pub amount: ::prost::alloc::string::String,
+    /// In a production journal, for a risk that blocks: the name of its doubt, and the key of the NOTE that would waive it. A risk that is
+    /// waived does not block.
+    #[prost(string, tag = "8")]
+    pub doubt: ::prost::alloc::string::String,
+    #[prost(string, tag = "9")]
+    pub waiver_key: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `SettlementRisk`.
 pub mod settlement_risk {
@@ -2110,6 +2140,10 @@ pub mod settlement_risk {
         AccountsUnchecked = 13,
         /// The FINAL that is booked has not cancelled the net of each account.
         FinalDiffers = 14,
+        /// The session, its PREPARED or a cover has not reached the remote site, so a takeover could undo it. Move no money yet.
+        NotAtRemoteSite = 15,
+        /// The participant has not paid this amount, and others cover it. Money moves by the cover's instructions, and not by `nets` alone.
+        Covered = 16,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2133,6 +2167,8 @@ pub mod settlement_risk {
                 Self::SuspectRecord => "SUSPECT_RECORD",
                 Self::AccountsUnchecked => "ACCOUNTS_UNCHECKED",
                 Self::FinalDiffers => "FINAL_DIFFERS",
+                Self::NotAtRemoteSite => "NOT_AT_REMOTE_SITE",
+                Self::Covered => "COVERED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2153,6 +2189,8 @@ pub mod settlement_risk {
                 "SUSPECT_RECORD" => Some(Self::SuspectRecord),
                 "ACCOUNTS_UNCHECKED" => Some(Self::AccountsUnchecked),
                 "FINAL_DIFFERS" => Some(Self::FinalDiffers),
+                "NOT_AT_REMOTE_SITE" => Some(Self::NotAtRemoteSite),
+                "COVERED" => Some(Self::Covered),
                 _ => None,
             }
         }
@@ -4134,6 +4172,9 @@ pub struct UnsalvagedHistory {
     /// For people: "epoch 1, which the takeover to epoch 2 abandoned".
     #[prost(string, tag = "2")]
     pub description: ::prost::alloc::string::String,
+    /// Whether the cluster has a production journal, so that real payments may be missing.
+    #[prost(bool, tag = "3")]
+    pub concerns_production: bool,
 }
 /// A node's link to another voter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4801,6 +4842,12 @@ pub struct TopologyInfo {
     /// Nodes that are no members and that the asked node's file lacks. They have no addresses; old parts of the log name them.
     #[prost(message, repeated, tag = "6")]
     pub retired_nodes: ::prost::alloc::vec::Vec<NodeInfo>,
+    /// While a takeover or a restore may have lost entries that are neither salvaged nor written off: the id of the newest abandoned history.
+    #[prost(string, tag = "7")]
+    pub open_recovery: ::prost::alloc::string::String,
+    /// Whether the cluster works without the zones that a takeover has given up.
+    #[prost(bool, tag = "8")]
+    pub alone: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeInfo {
@@ -5545,6 +5592,10 @@ pub struct AccessTable {
     pub version: u64,
     #[prost(string, tag = "2")]
     pub toml: ::prost::alloc::string::String,
+    /// Only in the answer of SetAccess: a sentence for each name in the table that matches nothing, with the name that is likely meant. A mistake
+    /// that concerns a production journal is refused as ACCESS_REFUSED instead (docs/security.md).
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetAccessRequest {

@@ -13,6 +13,13 @@ use crate::context::Journals;
 use crate::ends::{close_entry, cutoff_entry};
 use crate::failure::{Failure, FailureKind};
 use crate::once::{append, append_named, is_key_used, is_refused_as};
+use crate::overrides::{Doubt, Finding, Overrides};
+
+/// What a calendar vouches for in a production journal. It never waives a recovery.
+#[must_use]
+pub fn calendar_waivers() -> Overrides {
+    Overrides::vouching(&[Doubt::SkippedDays], "the calendar has no business day in between")
+}
 
 /// What has become of a step.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +43,19 @@ pub struct Run<'a> {
     pub until: i64,
     pub dry_run: bool,
     pub tell: &'a Tell<'a>,
+}
+
+/// A calendar takes no `--anyway`, so the usual advice does not fit its doubts.
+fn explain(error: ClientError) -> Failure {
+    let mut failure = Failure::from(error);
+    if let Some(finding) = failure.refusal.as_deref().and_then(Finding::behind) {
+        let doubt = finding.wider().map_or(finding.doubt, |wider| wider.doubt);
+        failure.message = format!(
+            "{}. The calendar waits; to go on, take this step with `tercet session close` or `tercet day cut`, and --anyway={doubt} --reason TEXT",
+            finding.message
+        );
+    }
+    failure
 }
 
 impl Run<'_> {
@@ -88,7 +108,7 @@ impl Run<'_> {
             progress = match taken {
                 Ok(_) => read.max(progress.after(step)),
                 Err(error) if is_overtaken(&error) => read.max(progress),
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(explain(error)),
             };
             session = open;
         }
@@ -120,12 +140,10 @@ impl Run<'_> {
         let (date, send) = (from.date.to_string(), |entry| append(self.client, journal, entry));
         let time = match step {
             Step::Cut(next) => {
-                return append_named(
-                    self.client,
-                    cutoff_entry(&date, &next.unwrap_or(from.date).to_string()),
-                    send,
-                )
-                .await;
+                let entry = cutoff_entry(&date, &next.unwrap_or(from.date).to_string());
+                return calendar_waivers()
+                    .run(self.client, journal, || append_named(self.client, entry.clone(), send))
+                    .await;
             }
             Step::Close(time) => time,
         };
@@ -133,7 +151,8 @@ impl Run<'_> {
         match send(v1::Entry { key: key.clone(), ..entry.clone() }).await {
             // Any writer can have used the key for something else.
             Err(error)
-                if is_key_used(&error) && matches!(closing(self.client, journal, &key).await, Ok(None)) =>
+                if (is_key_used(&error) || is_refused_as(&error, Reason::KeyInvalid))
+                    && matches!(closing(self.client, journal, &key).await, Ok(None)) =>
             {
                 append_named(self.client, entry, send).await
             }

@@ -26,6 +26,7 @@ use crate::context::{Context, Host, Journals};
 use crate::failure::{Failure, FailureKind};
 use crate::house::{DEFAULT_HOUSE, house_name};
 use crate::once::{self, ensure_no_old_node};
+use crate::overrides::Overrides;
 use crate::participants::{Banks, bank_name};
 use tercet_proto::money::format_amount;
 
@@ -56,6 +57,7 @@ pub(super) struct Books<'a> {
     /// The cluster's level.
     level: u32,
     pub(super) decisions: Decisions,
+    pub(super) overrides: Overrides,
     pub(super) dry_run: bool,
     /// The access table, once it was needed. None: there is none.
     pub(super) access: OnceCell<Option<Table>>,
@@ -149,6 +151,8 @@ impl<'a> Books<'a> {
         houses.sort_by_key(|account| account.declared_seq);
         let journal = client.get_journal(journal).await?;
         let creation_hash = sha256(&journal.creation_record);
+        let overrides = Overrides { all: order.anyway || order.overrides.all, ..order.overrides.clone() };
+        overrides.ensure_specific(&journal)?;
         Ok(Self {
             client,
             host,
@@ -164,6 +168,7 @@ impl<'a> Books<'a> {
             names,
             level: client.topology().await?.level,
             decisions: order.decisions.clone(),
+            overrides,
             dry_run: order.dry_run,
             access: OnceCell::new(),
         })
@@ -464,6 +469,7 @@ impl Books<'static> {
             names: Banks::default(),
             level: tercet_ledger::level::CLEARING_RULES.into(),
             decisions: Decisions::default(),
+            overrides: Overrides::default(),
             dry_run: false,
             access: OnceCell::new(),
         }

@@ -102,23 +102,20 @@ pub(super) fn entries(
             ..note(books, format!("{key}-part-{}", adjustments.len() + 1))
         });
     }
-    let mut accounts: Vec<&v1::AccountRule> = Vec::new();
-    for defaulter in defaulters {
-        let own = books
-            .banks
-            .values()
-            .filter(|account| books.is_same_bank(participant_of(account), &defaulter.bank));
-        let new: Vec<_> =
-            own.filter_map(|account| account.rule.as_ref()).filter(|rule| !accounts.contains(rule)).collect();
-        accounts.extend(new);
+    let mut by_bank = BTreeMap::<_, Vec<&v1::AccountRule>>::new();
+    for account in books.banks.values() {
+        by_bank.entry(books.names.participant(participant_of(account))).or_default().extend(&account.rule);
     }
+    let accounts = defaulters
+        .iter()
+        .filter_map(|defaulter| by_bank.remove(&*books.names.participant(&defaulter.bank)))
+        .flatten();
     let freeze = |rule: &v1::AccountRule| v1::AccountRule {
         account: rule.account.clone(),
         status: Status::Frozen.into(),
         ..Default::default()
     };
     let mut rules: Vec<_> = accounts
-        .into_iter()
         .filter(|rule| !matches!(rule.status(), Status::Frozen | Status::Closed))
         .map(freeze)
         .collect();

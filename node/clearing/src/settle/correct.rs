@@ -11,7 +11,7 @@ use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, balance_of, refused};
 use super::doubts::of_reference;
-use super::findings::Findings;
+use super::findings::{Findings, name_step};
 use super::instructions::Out;
 use super::load::load;
 use super::notices::Notices;
@@ -60,7 +60,7 @@ async fn attempt(
         Stage::Retracted => retraction(&books, (currency, &record), reference, &mut found).await?,
         _ => correction(&books, (currency, &record), reference, &mut found).await?,
     };
-    found.judge(books.host, order.anyway)?;
+    found.judge(&books, &name_step(&books, &record.next_step(), currency)).await?;
     let (replayed, out) = (entries.is_empty(), order.notices().filter(|_| !order.dry_run));
     out.as_ref().map_or(Ok(()), Out::make)?;
     if !replayed {
@@ -68,14 +68,14 @@ async fn attempt(
     }
     if !replayed && !order.dry_run {
         // The ledger checks the stage itself, and the key of the step that no other has come between.
-        place_step(&books, (currency, &record), (&entries, Conditions::default()), order.anyway).await?;
+        place_step(&books, (currency, &record), (&entries, Conditions::default())).await?;
         record = load(&books, currency).await?;
     }
     let step = newest(&record, stage).filter(|_| replayed || !order.dry_run);
     let mut notices = Vec::new();
     if let Some(step) = step.filter(|_| !order.dry_run) {
         if replayed {
-            confirm(&books, step.1, order.anyway).await?;
+            confirm(&books, step.1).await?;
         }
         if let Some(out) = out {
             let writer = Notices::new(&books, currency, &record, out)?;

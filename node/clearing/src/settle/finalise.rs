@@ -1,7 +1,7 @@
 //! Appends FINAL, and writes the notices.
 //!
-//! Invariants: a session that is FINAL gets no second one; "settled" rests on the session's stage, never on a receipt alone, because the
-//! entries of a FINAL that was retracted are still replayed.
+//! Invariants: a session that is FINAL gets no second one; "settled" rests on the session's stage, never on a receipt alone, because older
+//! nodes replay the entries of a FINAL that was retracted.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -156,7 +156,10 @@ async fn book(
                 stage_in(&client.session(journal, number).await?, currency) != Stage::Final
             }
             Ok(_) => false,
-            Err(error) => once::is_key_used(error),
+            Err(error) => {
+                once::is_key_used(error)
+                    || error.refusal().is_some_and(|it| it.metadata.contains_key("retracted"))
+            }
         };
         if are_keys_used {
             let salt = client.nonce();

@@ -1,10 +1,16 @@
 //! What speaks against a step. A *risk* stops it unless the operator says `--anyway`. A *doubt* is a warning, because the step may be right.
 
+use std::collections::BTreeMap;
+
+use tercet_base::hex;
+use tercet_proto::canonical::sha256;
 use tercet_proto::v1::SettlementRisk;
 pub(super) use tercet_proto::v1::settlement_risk::Kind as Cause;
 
+use super::books::Books;
 use crate::context::Host;
 use crate::failure::{Failure, FailureKind};
+use crate::overrides::{Doubt, Finding};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct List(pub(super) Vec<SettlementRisk>);
@@ -20,6 +26,27 @@ impl List {
     /// Adds a finding about a step that PlanSettlement does not plan.
     pub(super) fn push(&mut self, message: String) {
         self.add(Cause::Unspecified, message);
+    }
+
+    /// One finding for each kind of risk. Its subject covers the banks concerned, so a waiver does not extend to one that defaults later.
+    pub(super) fn by_doubt(&self, step: &str) -> Vec<Finding> {
+        let mut kinds = BTreeMap::<Doubt, Vec<&SettlementRisk>>::new();
+        self.0.iter().for_each(|risk| kinds.entry(doubt_of(risk)).or_default().push(risk));
+        let case = |risk: &&SettlementRisk| match &*risk.participant {
+            "" => format!("{}\0", risk.message),
+            bank => format!("{bank}\0{}\0{}\0", risk.session, risk.currency),
+        };
+        let finding = |(doubt, risks): (Doubt, Vec<&SettlementRisk>)| {
+            let cases = hex::encode(&sha256(risks.iter().map(case).collect::<String>().as_bytes())[..8]);
+            let is_about_step = matches!(doubt, Doubt::NoRemoteSite | Doubt::Restored);
+            let subject = if is_about_step { step.to_owned() } else { format!("{step}, case {cases}") };
+            Finding {
+                doubt,
+                subject,
+                message: risks.iter().map(|risk| &*risk.message).collect::<Vec<_>>().join("; "),
+            }
+        };
+        kinds.into_iter().map(finding).collect()
     }
 
     pub(super) fn messages(&self) -> impl Iterator<Item = String> {
@@ -52,10 +79,10 @@ impl Findings {
         self.doubts.messages().for_each(|doubt| host.warn(&doubt));
     }
 
-    /// Warns of the doubts, and refuses the risks unless `anyway`.
-    pub(super) fn judge(&self, host: &dyn Host, anyway: bool) -> Result<(), Failure> {
-        self.warn_of_doubts(host);
-        accept(host, &self.risks.messages().collect::<Vec<_>>(), anyway)
+    /// Warns of the doubts, and refuses the risks that are not overridden. `step` is from [`name_step`].
+    pub(super) async fn judge(&self, books: &Books<'_>, step: &str) -> Result<(), Failure> {
+        self.warn_of_doubts(books.host);
+        accept(books, &self.risks.by_doubt(step)).await
     }
 
     pub(super) fn messages(&self) -> Vec<String> {
@@ -67,14 +94,42 @@ impl Findings {
     }
 }
 
-/// Goes on with a warning under `--anyway`, and refuses otherwise.
-pub(super) fn accept(host: &dyn Host, risks: &[String], anyway: bool) -> Result<(), Failure> {
-    if anyway || risks.is_empty() {
-        risks.iter().for_each(|risk| host.warn(risk));
-        return Ok(());
+pub(super) fn doubt_of(risk: &SettlementRisk) -> Doubt {
+    match risk.kind() {
+        Cause::BeyondCap => Doubt::BeyondCap,
+        Cause::SettledByHand => Doubt::SettledByHand,
+        Cause::PayeeInDefault => Doubt::PayeeInDefault,
+        Cause::PayeeOwes => Doubt::PayeeOwes,
+        Cause::ValueDate => Doubt::ValueDate,
+        Cause::Restored => Doubt::Restored,
+        Cause::SuspectRecord => Doubt::SuspectRecord,
+        Cause::NotAtRemoteSite => Doubt::NoRemoteSite,
+        _ => Doubt::UnusualStep,
     }
-    Err(Failure::new(
-        FailureKind::Refused,
-        format!("{}; no instruction is written without --anyway", risks.join("; ")),
-    ))
+}
+
+/// Names a step in its waivers. A restore may keep a waiver and lose its step, so the name changes then.
+pub(super) fn name_step(books: &Books<'_>, what: &str, currency: &str) -> String {
+    let restore =
+        books.restored_seq.map(|seq| format!(" after the restore to seq {seq}")).unwrap_or_default();
+    format!("{what} of session {} in {currency}{restore}", books.session.number)
+}
+
+/// Goes on with a warning if all risks are overridden, and refuses otherwise. In a production journal it appends their waivers.
+pub(super) async fn accept(books: &Books<'_>, risks: &[Finding]) -> Result<(), Failure> {
+    let Books { client, journal, overrides, .. } = books;
+    let open: Vec<&str> =
+        risks.iter().filter(|risk| !overrides.allows(risk.doubt)).map(|risk| &*risk.message).collect();
+    if !journal.production && !open.is_empty() {
+        return Err(Failure::new(
+            FailureKind::Refused,
+            format!("{}; no instruction is written without --anyway", open.join("; ")),
+        ));
+    }
+    overrides.check(*client, journal, risks).await?;
+    if !books.dry_run {
+        overrides.record(*client, journal, risks).await?;
+    }
+    risks.iter().for_each(|risk| books.host.warn(&risk.message));
+    Ok(())
 }

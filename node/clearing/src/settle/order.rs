@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use tercet_proto::v1;
 
+use crate::overrides::Overrides;
+
 /// A step of one closed session.
 #[derive(Debug, Clone, Default)]
 pub struct Order {
@@ -23,6 +25,8 @@ pub struct Order {
     pub value_date: Option<String>,
     /// Whether the step goes on in spite of risks, and without the remote site.
     pub anyway: bool,
+    /// The single doubts in spite of which it goes on.
+    pub overrides: Overrides,
     /// Nothing is appended or written.
     pub dry_run: bool,
     pub after_restore: AfterRestore,

@@ -13,13 +13,17 @@ use tercet_proto::v1::settlement::Stage;
 use super::books::{Books, name_of, participant_of, stage_in};
 use super::doubts::of_final;
 use super::exposure::Exposure;
-use super::findings::{Cause, Findings};
+use super::findings::{Cause, Findings, List, doubt_of};
 use super::order::Order;
+use super::place::{Conditions, may_stay_in_city};
 use super::plan::{Nets, credit_of};
 use super::record::Record;
+use super::restored::add_risk_of_restore;
 use super::{load, prepare};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::geo::Reach;
+use crate::overrides::{Waiver, waiver};
 use crate::{geo, once};
 
 /// Answers PlanSettlement.
@@ -48,18 +52,41 @@ pub async fn outline(
                 .into_proto(),
         );
     }
+    let is_city_enough = may_stay_in_city(books, &prepare::step_name(books, currency)).await?;
+    let class =
+        if is_city_enough { v1::DurabilityClass::City } else { geo::strongest_class(books.client).await? };
+    if stage != Stage::Final {
+        let placement = of_placement(books, currency, &record).await?;
+        // Appending it again waits for the remote site. A program that ignores the risk then still moves no money.
+        let again = record
+            .prepared
+            .as_ref()
+            .and_then(|stored| stored.entry.clone())
+            .filter(|_| !placement.risks.0.is_empty() && !is_city_enough);
+        prepare = again.map(|entry| geo::request(journal, vec![entry], Vec::new(), class));
+        risks.extend(placement.into_proto());
+    }
     if stage == Stage::Unspecified {
         let entries = vec![prepare::new_entry(books, currency, &record.terms).await?];
-        let class = geo::strongest_class(books.client).await?;
         prepare = Some(geo::request(journal, entries, prepare::conditions(books, currency, &record)?, class));
     } else if stage == Stage::Prepared {
         risks.extend(of_final(books, &sessions, (currency, &record), reference)?.into_proto());
     }
     if stage != Stage::Final && !reference.is_empty() {
         let entries = final_entries(books, (currency, &record), &nets, reference).await?;
-        finalise = Some(geo::request(journal, entries, Vec::new(), v1::DurabilityClass::Unspecified));
+        let mut conditions = Conditions::default();
+        conditions.no_new_step(books, currency, &record);
+        finalise = Some(geo::request(
+            journal,
+            entries,
+            conditions.into_proto(books),
+            v1::DurabilityClass::Unspecified,
+        ));
     }
-    risks.extend(of_programs(books, &order, (currency, &record), &nets).await?.into_proto());
+    risks.extend(of_programs(books, (currency, &record), &nets).await?.into_proto());
+    if books.journal.production {
+        add_waivers(books, currency, &mut risks).await?;
+    }
     let positions = books.by_participant(currency)?;
     let sum = |sign: i128| positions.values().map(|net| (sign * net).max(0)).sum::<i128>().to_string();
     let net = |(account, net): (String, i128)| {
@@ -81,11 +108,59 @@ pub async fn outline(
     Ok(fit_into(plan, MAX_RESPONSE_BYTES))
 }
 
+/// Whether all that the plan rests on has reached the remote site: PREPARED and its steps, or before that the end of the session.
+async fn of_placement(books: &Books<'_>, currency: &str, record: &Record) -> Result<Findings, Failure> {
+    let booked = record.prepared.iter().chain(record.steps.iter().map(|step| &step.stored));
+    let seq = booked
+        .map(|stored| stored.seq)
+        .max()
+        .or(books.journal.head.as_ref().map(|head| head.seq))
+        .unwrap_or(0);
+    let mut found = Findings::default();
+    match geo::reach_of(books.client, &books.journal.name, seq).await? {
+        Reach::EverySite => {}
+        Reach::Alone => {
+            found.doubts.add(
+                Cause::NotAtRemoteSite,
+                "after the takeover, the settlement is in one site only".to_owned(),
+            );
+        }
+        Reach::CityOnly => {
+            let why = format!(
+                "seq {seq} is not at the remote site, so a takeover could change the settlement of session {} in {currency}",
+                books.session.number
+            );
+            found.risks.add(Cause::NotAtRemoteSite, why);
+        }
+    }
+    Ok(found)
+}
+
+/// Tells each blocking risk how it is waived, or that it blocks no more.
+async fn add_waivers(
+    books: &Books<'_>,
+    currency: &str,
+    risks: &mut [v1::SettlementRisk],
+) -> Result<(), Failure> {
+    let blocking = List(risks.iter().filter(|risk| risk.blocks).cloned().collect());
+    for finding in blocking.by_doubt(&prepare::step_name(books, currency)) {
+        let waiver = waiver(books.client, &books.journal, &finding).await?;
+        for risk in risks.iter_mut().filter(|risk| risk.blocks && doubt_of(risk) == finding.doubt) {
+            risk.doubt = finding.doubt.to_string();
+            match &waiver {
+                Waiver::Booked => risk.blocks = false,
+                Waiver::Missing(key) => risk.waiver_key.clone_from(key),
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Leaves risks out until the plan has at most this size. If any risk blocks, the plan keeps one that does.
 fn fit_into(mut plan: v1::SettlementPlan, bytes_max: usize) -> v1::SettlementPlan {
     let mut bytes = plan.encoded_len();
     if bytes > bytes_max {
-        plan.risks.sort_by_key(|risk| !risk.blocks);
+        plan.risks.sort_by_key(|risk| (!risk.blocks, risk.kind() != Cause::Covered));
     }
     while bytes > bytes_max && plan.risks.len() > 1 {
         bytes -= plan.risks.pop().map_or(0, |risk| risk.encoded_len());
@@ -115,12 +190,20 @@ async fn final_entries(
 /// What the commands refuse or get right by themselves, and a program has to be told.
 async fn of_programs(
     books: &Books<'_>,
-    order: &Order,
     (currency, record): (&str, &Record),
     nets: &Nets,
 ) -> Result<Findings, Failure> {
     let (mut found, session) = (Findings::default(), books.session.number);
     let prepared_seq = record.settlement.as_ref().map(|known| known.prepared_seq);
+    for bank in record.defaulters() {
+        let covered = record.covered_for(bank);
+        let why = format!(
+            "{} has not paid {}, and a cover replaces that: money moves by the cover's instructions",
+            quote(bank),
+            books.money(covered, currency)
+        );
+        found.doubts.add(Cause::Covered, why).of(bank).amount(session, currency, covered.into());
+    }
     if let Some(settled) = record.settled() {
         let mut left = nets.clone();
         let entries = books
@@ -146,17 +229,7 @@ async fn of_programs(
         return Ok(found);
     }
     if prepared_seq.is_none() {
-        match order.after_restore.ensure_given(books).await {
-            Err(failure)
-                if failure
-                    .refusal
-                    .as_ref()
-                    .is_some_and(|it| it.reason == tercet_proto::reason::Reason::SettlementMismatch) =>
-            {
-                found.risks.add(Cause::Restored, failure.message);
-            }
-            other => other?,
-        }
+        add_risk_of_restore(books, &mut found.risks).await?;
     } else if books.restored_seq >= prepared_seq {
         found.doubts.add(
             Cause::Restored,

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
+use tercet_ledger::doubts::without_remote_site;
 use tercet_ledger::level;
 use tercet_proto::limits::MAX_CONDITIONS;
 use tercet_proto::reason::Reason;
@@ -21,6 +22,7 @@ use crate::context::{Context, Host, Progress, Work};
 use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo};
 use crate::once;
+use crate::overrides::{Doubt, Finding, Waiver, waiver};
 
 /// Maximum number of times that a step is planned.
 const ATTEMPTS: usize = 20;
@@ -78,13 +80,23 @@ impl Conditions {
     }
 }
 
+/// Whether a step may go on without the remote site. In a production journal, the waiver goes first.
+pub(super) async fn may_stay_in_city(books: &Books<'_>, step: &str) -> Result<bool, Failure> {
+    let finding = [without_remote_site(step.to_owned())];
+    books.overrides.record(books.client, &books.journal, &finding).await?;
+    Ok(books.overrides.allows(Doubt::NoRemoteSite)
+        || books.journal.production
+            && waiver(books.client, &books.journal, &finding[0]).await? == Waiver::Booked)
+}
+
 /// Appends the request of a step as class geo: files go out for it, so no takeover may lose it.
 async fn place(
     books: &Books<'_>,
     entries: &[v1::Entry],
     conditions: &[v1::Condition],
-    anyway: bool,
 ) -> Result<(), Failure> {
+    let step = entries.last().map_or("", |entry| &entry.key);
+    let anyway = may_stay_in_city(books, step).await?;
     let (receipt, reach) =
         append_all_geo(books.client, &books.journal.name, (entries, conditions), anyway).await?;
     match reach {
@@ -93,11 +105,13 @@ async fn place(
             books.host.warn(&format!("after the takeover, seq {} is in one site only", receipt.seq))
         }
         Reach::CityOnly => {
-            let risk = format!(
+            let message = format!(
                 "seq {} is booked, but not at the remote site, so a takeover could lose it",
                 receipt.seq
             );
-            accept(books.host, &[risk], anyway)
+            let risk = Finding { message, ..without_remote_site(step.to_owned()) };
+            accept(books, &[risk])
+                .await
                 .map_err(|failure| Failure::new(FailureKind::InPart, failure.message))?;
         }
     }
@@ -105,8 +119,8 @@ async fn place(
 }
 
 /// Sends the last entry of a step again, because only a receipt shows where it is placed.
-pub(super) async fn confirm(books: &Books<'_>, step: &Step, anyway: bool) -> Result<(), Failure> {
-    place(books, step.stored.entry.as_slice(), &[], anyway).await
+pub(super) async fn confirm(books: &Books<'_>, step: &Step) -> Result<(), Failure> {
+    place(books, step.stored.entry.as_slice(), &[]).await
 }
 
 /// Appends the next step of a record. If another entry has one of its keys, the step's number is given up for the next attempt.
@@ -114,9 +128,8 @@ pub(super) async fn place_step(
     books: &Books<'_>,
     (currency, record): (&str, &Record),
     (entries, conditions): (&[v1::Entry], Conditions),
-    anyway: bool,
 ) -> Result<(), Failure> {
-    let placed = place(books, entries, &conditions.into_proto(books), anyway).await;
+    let placed = place(books, entries, &conditions.into_proto(books)).await;
     let refusal = placed.as_ref().err().and_then(|failure| failure.refusal.as_deref());
     let key = books.subject(currency).key(&record.next_step());
     let taken = refusal
@@ -165,7 +178,10 @@ impl<'a> Attempts<'a> {
             let reasons =
                 [Reason::ConditionFailed, Reason::KeyConflict, Reason::EntryRefused, Reason::AccountConflict];
             failure.kind == FailureKind::Refused
-                && failure.refusal.as_ref().is_some_and(|it| reasons.contains(&it.reason))
+                && failure
+                    .refusal
+                    .as_ref()
+                    .is_some_and(|it| reasons.contains(&it.reason) && Finding::behind(it).is_none())
         };
         for _ in 1..ATTEMPTS {
             match Box::pin(step()).await {

@@ -9,19 +9,21 @@ use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, refused, stage_in};
 use super::doubts::{of_payouts, of_value_date};
 use super::exposure::Exposure;
-use super::findings::{Findings, accept};
+use super::findings::{Findings, List, accept, name_step};
 use super::instructions::{File, Out, instructions};
 use super::load::load;
 use super::order::Order;
-use super::place::{Attempts, Conditions};
+use super::place::{Attempts, Conditions, may_stay_in_city};
 use super::plan::{Nets, Which, difference};
 use super::record::{Record, Terms};
+use super::restored::add_risk_of_restore;
 use super::risks::{of_funding, risks};
 use super::sent::Sent;
 use super::stages::{Reached, add_files, after, settled_already};
@@ -29,6 +31,7 @@ use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo, append_geo};
 use crate::once;
+use crate::overrides::{Doubt, Finding, Overrides};
 
 /// The instructions that exist already.
 struct Earlier {
@@ -63,9 +66,14 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
         }
         ensure_agreed(&books, (&currency, &record), order, &earlier)?;
         files(&books, &currency, &record, order.instructions())?.iter().try_for_each(File::check)?;
+        // The leader of a production journal cannot tell who has chosen a value date.
+        let is_date_given = if books.journal.production {
+            record.terms.value_date.is_some()
+        } else {
+            order.value_date.is_some()
+        };
         let mut found =
-            assess(&books, (&sessions, &exposure), (&currency, &record, &nets), order.value_date.is_some())
-                .await?;
+            assess(&books, (&sessions, &exposure), (&currency, &record, &nets), is_date_given).await?;
         // The session may have been prepared without files, before the bank defaulted.
         let may_be_unsent = order.instructions().is_some() && earlier.there.legs(&currency).next().is_none();
         let pays_defaulter =
@@ -75,10 +83,10 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
             found.doubts.0.append(&mut found.risks.0);
         }
         found.warn_of_doubts(books.host);
-        all_risks.extend(found.risks.messages());
+        all_risks.extend(found.risks.by_doubt(&step_name(&books, &currency)));
         planned.push((currency, record, found.messages()));
     }
-    accept(books.host, &all_risks, order.anyway)?;
+    accept(&books, &all_risks).await?;
     if !order.dry_run {
         order.instructions().as_ref().map_or(Ok(()), Out::make)?;
         order.after_restore.record(&books).await?;
@@ -88,9 +96,7 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
     for (currency, mut record, doubts) in planned {
         let replayed = record.prepared.is_some();
         if !order.dry_run {
-            record = place(&books, &currency, record, order.anyway)
-                .await
-                .map_err(|failure| after(&done, failure))?;
+            record = place(&books, &currency, record).await.map_err(|failure| after(&done, failure))?;
         }
         if replayed {
             books.host.warn(&format!(
@@ -159,6 +165,53 @@ pub(super) async fn assess(
     }
     of_payouts(books, exposure, (payees(&left), currency, date), &mut found);
     Ok(found)
+}
+
+pub(super) fn step_name(books: &Books<'_>, currency: &str) -> String {
+    name_step(books, "PREPARED", currency)
+}
+
+/// The blocking risks of new PREPARED entries, for the leader of a production journal.
+pub async fn assess_prepared(
+    context: Context<'_>,
+    journal: &str,
+    entries: &[v1::Entry],
+) -> Result<Vec<Finding>, Failure> {
+    let mut findings = Vec::new();
+    for entry in entries {
+        let Some(Body::Settlement(body)) = &entry.body else { continue };
+        let order =
+            Order { journal: journal.to_owned(), session: body.session, dry_run: true, ..Order::default() };
+        let books = &Books::load(context, &order).await?;
+        let currency = &books.currency(Some(&body.currency))?;
+        let record = Record::planned(Terms::of(&v1::StoredEntry {
+            entry: Some(entry.clone()),
+            ..Default::default()
+        })?);
+        let nets = books.to_cancel(currency).await?;
+        let sessions = books.sessions().await?;
+        let exposure = Exposure::load(books, &sessions).await?;
+        let is_date_given = record.terms.value_date.is_some();
+        let mut risks =
+            assess(books, (&sessions, &exposure), (currency, &record, &nets), is_date_given).await?.risks;
+        add_risk_of_restore(books, &mut risks).await?;
+        findings.extend(risks.by_doubt(&step_name(books, currency)));
+    }
+    Ok(findings)
+}
+
+/// `terms_of` has seen the files that were sent before a restore, or the word that there are none. The leader sees neither.
+async fn record_restore_waiver(books: &Books<'_>, step: &str) -> Result<(), Failure> {
+    if !books.journal.production {
+        return Ok(());
+    }
+    let mut risks = List::default();
+    add_risk_of_restore(books, &mut risks).await?;
+    let overrides = Overrides::vouching(
+        &[Doubt::Restored],
+        "the operator has stated which instructions were sent before the restore",
+    );
+    Ok(overrides.record(books.client, &books.journal, &risks.by_doubt(step)).await?)
 }
 
 fn payees(nets: &Nets) -> impl Iterator<Item = &str> {
@@ -286,13 +339,17 @@ fn ensure_agreed(
 }
 
 /// Appends PREPARED as class geo, and returns the record. One that exists is sent again, because only its receipt shows where it is placed.
-async fn place(books: &Books<'_>, currency: &str, planned: Record, anyway: bool) -> Result<Record, Failure> {
+async fn place(books: &Books<'_>, currency: &str, planned: Record) -> Result<Record, Failure> {
     let (client, journal) = (books.client, &books.journal.name);
+    let step = step_name(books, currency);
+    let anyway = may_stay_in_city(books, &step).await?;
     let (receipt, reach) = match planned.prepared.as_ref().and_then(|stored| stored.entry.as_ref()) {
         Some(entry) => append_geo(client, journal, entry, anyway).await?,
         None => {
-            // With `anyway`, no default would stop it.
-            let conditions = if anyway { Vec::new() } else { conditions(books, currency, &planned)? };
+            record_restore_waiver(books, &step).await?;
+            // With a bare `--anyway`, no default would stop it.
+            let conditions =
+                if books.overrides.all { Vec::new() } else { conditions(books, currency, &planned)? };
             append_all_geo(
                 client,
                 journal,
@@ -310,7 +367,8 @@ async fn place(books: &Books<'_>, currency: &str, planned: Record, anyway: bool)
         }
         Reach::CityOnly => {
             let risk = format!("so a takeover could reopen session {session} and change its positions");
-            accept(books.host, &[format!("PREPARED (seq {seq}) is not at the remote site, {risk}")], anyway)?;
+            let message = format!("PREPARED (seq {seq}) is not at the remote site, {risk}");
+            accept(books, &[Finding { doubt: Doubt::NoRemoteSite, subject: step, message }]).await?;
         }
     }
     let record = load(books, currency).await?;

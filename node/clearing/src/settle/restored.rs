@@ -12,6 +12,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, refused};
+use super::findings::{Cause, List};
 use super::order::AfterRestore;
 use super::record::payload;
 use super::sent::Sent;
@@ -31,6 +32,19 @@ pub(super) async fn recorded(books: &Books<'_>) -> Result<Option<(Option<u32>, S
     };
     let (word, key) = newest_note::<Recorded>(books, &prefix).await?;
     Ok(Some((word.map(|word| word.last_sent), key)))
+}
+
+/// Adds the risk that the session was instructed before a restore, unless the journal has an operator's word about that.
+pub(super) async fn add_risk_of_restore(books: &Books<'_>, risks: &mut List) -> Result<(), Failure> {
+    match AfterRestore::default().ensure_given(books).await {
+        Err(failure)
+            if failure.refusal.as_ref().is_some_and(|it| it.reason == Reason::SettlementMismatch) =>
+        {
+            risks.add(Cause::Restored, failure.message);
+            Ok(())
+        }
+        other => other,
+    }
 }
 
 impl AfterRestore {

@@ -204,10 +204,16 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_risk_refuses_without_anyway() {
-        assert!(accept(&crate::context::Quiet, &["a risk".into()], false).is_err());
-        assert!(accept(&crate::context::Quiet, &[], false).is_ok());
+    #[tokio::test]
+    async fn a_risk_refuses_without_its_own_override() {
+        let mut books = Books::example(Vec::new());
+        let mut risks = List::default();
+        assert!(accept(&books, &risks.by_doubt("a step")).await.is_ok());
+        risks.add(Cause::BeyondCap, "a risk".into());
+        for (named, is_accepted) in [("", false), ("value-date", false), ("beyond-cap", true)] {
+            books.overrides.doubts = Vec::from_iter(crate::overrides::Doubt::named(named));
+            assert_eq!(accept(&books, &risks.by_doubt("a step")).await.is_ok(), is_accepted, "{named}");
+        }
     }
 
     #[test]

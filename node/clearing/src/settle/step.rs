@@ -12,7 +12,7 @@ use super::books::{Books, refused};
 use super::claims::entries;
 use super::deed::Deed;
 use super::doubts::{of_value_date, usual_date};
-use super::findings::Findings;
+use super::findings::{Findings, name_step};
 use super::instructions::{File, Out, instructions, to_cancel};
 use super::load::load;
 use super::notices::Notices;
@@ -141,7 +141,7 @@ impl<'a> Task<'a> {
         }
         let files = self.files(&record, which)?;
         files.iter().try_for_each(File::check)?;
-        self.found.judge(books.host, order.anyway)?;
+        self.found.judge(books, &name_step(books, &which.label(), currency)).await?;
 
         let (replayed, mut written) =
             (request.is_empty(), (files.into_iter().map(|file| file.path).collect(), Vec::new()));
@@ -150,13 +150,13 @@ impl<'a> Task<'a> {
             folders.iter().flatten().try_for_each(Out::make)?;
             order.after_restore.record(books).await?;
             if let Some(step) = step_of(&record, which).filter(|_| replayed) {
-                confirm(books, step, order.anyway).await?;
+                confirm(books, step).await?;
                 books.host.warn(
                     "this was done before, so the money may have moved: ask the central bank before you send the instructions again",
                 );
             } else {
                 let conditions = std::mem::take(&mut self.conditions);
-                place_step(books, (currency, &self.record), (&request, conditions), order.anyway).await?;
+                place_step(books, (currency, &self.record), (&request, conditions)).await?;
             }
             let unwritten = |failure| {
                 Failure::new(

@@ -46,8 +46,8 @@ Examples:
 Run it every minute, on as many machines as you like: nothing ends twice. After downtime it takes every step that was missed, in order. The
 time is that of most nodes' clocks.
 
-Exit code 0: nothing more is due. 2: the calendar has a fault, or has run out. 3: a journal is missing, or its date is ahead of the calendar.
-6: one of those, after something was done.")]
+Exit code 0: nothing more is due. 2: the calendar has a fault, or has run out. 3: a journal is missing, its date is ahead of the calendar,
+or it is a production journal and a recovery is open. 6: one of those, after something was done.")]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -98,7 +98,13 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
             calendar.local(calendar.runs_out())
         ));
     }
+    let is_recovering = !client.topology().await?.open_recovery.is_empty();
     let tell = |journal: &str, from, state: State<'_>| {
+        if is_recovering && !matches!(state, State::Next) {
+            warn(&format!(
+                "{journal}: a recovery is open, so acknowledged payments may be missing that belong before this step; see `tercet recovery status`"
+            ));
+        }
         tell(&calendar, args.json, journal, from, state)
             .map_err(|failure| tercet_clearing::Failure::failed(failure.message))
     };

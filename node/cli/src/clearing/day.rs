@@ -24,7 +24,9 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::once::{self, append, append_named, parse_date, show};
 use crate::common::output::{Column, counted, even_unread, print, printable, table, warn};
 use tercet_clearing::ends::{close_entry, cutoff_entry, cutoff_key};
-use tercet_clearing::schedule::date_of;
+use tercet_clearing::overrides::Overrides;
+use tercet_clearing::schedule::{calendar_waivers, date_of};
+use tercet_ledger::doubts::Ending;
 
 /// Full name of [`v1::Session`].
 const SESSION: &str = "tercet.v1.Session";
@@ -155,15 +157,17 @@ pub(crate) async fn day(command: DayCommand) -> Result<(), Failure> {
         outlooks.push(cut_outlook(&client, journal, &args, earlier.as_ref(), timed.as_ref()).await?);
         planned.push((journal.as_str(), earlier));
     }
-    args.care.weigh(&outlooks, timed.is_some(), args.json)?;
+    args.care.weigh(&client, outlooks, timed.is_some(), args.json).await?;
     if args.care.dry_run {
         return Ok(());
     }
+    // The leader has no calendar, and its clock may differ from this one.
+    let overrides = if timed.is_some() { calendar_waivers() } else { args.care.anyway.given()? };
     let mut done = Vec::new();
     for (journal, earlier) in planned {
         let cut = match earlier {
             Some(earlier) => Ok(earlier),
-            None => cut(&client, journal, &args).await,
+            None => cut(&client, journal, &args, &overrides).await,
         };
         let Cut { receipt, open } =
             cut.map_err(|failure| after_others(&done, in_journal(journal, failure)))?;
@@ -239,10 +243,15 @@ async fn cut_outlook<'a>(
 ) -> Result<Outlook<'a>, Failure> {
     if let Some(Cut { receipt, .. }) = earlier {
         let effect = format!("{closing} has ended by seq {}, so nothing would be appended", receipt.seq);
-        return Ok(Outlook { journal, effects: vec![effect], doubts: Vec::new() });
+        return Ok(Outlook { journal, effects: vec![effect], ..Outlook::default() });
     }
-    let now = timed.map_or_else(tercet_base::clock::now_s, |(_, now)| *now);
-    let doubts = doubts::of_cut(date_of(closing)?, date_of(next)?, timed.map(|(calendar, _)| calendar), now);
+    let step = Ending::Cutoff { closing: date_of(closing)?, next: date_of(next)? };
+    let (findings, doubts) = match timed {
+        Some((calendar, now)) => {
+            (Vec::new(), doubts::of_cut(date_of(closing)?, date_of(next)?, calendar, *now))
+        }
+        None => (step.date_findings(tercet_base::clock::now_s()), Vec::new()),
+    };
     let mut effects = vec![format!("{closing} would end, and {next} would open")];
     if care.dry_run
         && client.get_journal(journal, Consistency::Linearizable).await?.days() == v1::DaysRule::Sessions
@@ -250,13 +259,14 @@ async fn cut_outlook<'a>(
         effects.push(ending(&client.session(journal, 0).await?));
         effects.extend(open_late_session(client, journal).await?.as_ref().map(ending));
     }
-    Ok(Outlook { journal, effects, doubts })
+    Ok(Outlook { journal, effects, endings: vec![step], findings, doubts })
 }
 
 /// Cuts one journal off.
-async fn cut(client: &Client, journal: &str, args: &CutArgs) -> Result<Cut, Failure> {
+async fn cut(client: &Client, journal: &str, args: &CutArgs, overrides: &Overrides) -> Result<Cut, Failure> {
     let entry = cutoff_entry(&args.closing, &args.next);
-    match append_named(client, entry, |entry| append(client, journal, entry)).await {
+    let send = || append_named(client, entry.clone(), |entry| append(client, journal, entry));
+    match overrides.run(client, journal, send).await {
         Ok(receipt) => Ok(Cut { receipt, open: args.next.clone() }),
         // Somebody else may have just done the same.
         Err(ClientError::Refused(refusal)) if refusal.reason == Reason::CutoffConflict => {
@@ -295,7 +305,7 @@ async fn close(args: CloseArgs) -> Result<(), Failure> {
     let session = client.session(&journal, number).await?;
     let timed = calendar.read(&client, std::slice::from_ref(&journal)).await?;
     let v1::Session { business_date: date, .. } = &session;
-    let mut outlook = Outlook { journal: &journal, effects: Vec::new(), doubts: Vec::new() };
+    let mut outlook = Outlook { journal: &journal, ..Outlook::default() };
     if session.closed && care.dry_run {
         let seq = earlier_close(&client, &journal, number).await?.seq;
         outlook
@@ -304,8 +314,9 @@ async fn close(args: CloseArgs) -> Result<(), Failure> {
     } else if !session.closed {
         outlook.doubts = doubts::of_close(&client, &journal, &session, timed.as_ref()).await?;
         outlook.effects.push(ending(&session));
+        outlook.endings.push(Ending::Session(number));
     }
-    care.weigh(&[outlook], timed.is_some(), json)?;
+    care.weigh(&client, vec![outlook], timed.is_some(), json).await?;
     if care.dry_run {
         return Ok(());
     }

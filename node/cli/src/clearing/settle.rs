@@ -20,6 +20,7 @@ use tercet_proto::v1::settlement::Stage;
 use self::args::{RestoreArgs, SessionArgs, parse_reference};
 use self::report::{Report, nets_in_json, nets_in_words};
 use super::terminal::context;
+use crate::common::anyway::AnywayArgs;
 use crate::common::exit::Failure;
 use crate::common::once::parse_date;
 
@@ -84,10 +85,8 @@ pub(crate) struct PrepareArgs {
     /// The day on which the money moves; the first prepare fixes it. Without it: the session's business date
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     value_date: Option<String>,
-    /// Goes on without the remote site, with a payout beyond a cap or to a bank in debt, with an unusual value date, or in a journal that
-    /// was settled by hand
-    #[arg(long)]
-    anyway: bool,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     #[command(flatten)]
     restore: RestoreArgs,
 }
@@ -129,9 +128,8 @@ pub(crate) struct CorrectArgs {
     /// The folder for the notices
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Goes on without the remote site, or with a reference that was retracted before
-    #[arg(long)]
-    anyway: bool,
+    #[command(flatten)]
+    anyway: AnywayArgs,
 }
 
 /// Prepares a closed session in all its currencies, without writing instructions. After a restore, `anyway` says that none were sent.
@@ -184,8 +182,13 @@ pub(crate) async fn settle(command: SettleCommand) -> Result<(), Failure> {
     match command {
         SettleCommand::Prepare(PrepareArgs { stage, out, value_date, anyway, restore }) => {
             let (client, journal, order) = stage.order().await?;
-            let order =
-                Order { instructions: out, value_date, anyway, after_restore: restore.given(), ..order };
+            let order = Order {
+                instructions: out,
+                value_date,
+                overrides: anyway.given()?,
+                after_restore: restore.given(),
+                ..order
+            };
             stage.print(&journal, None, &Box::pin(steps::prepare(context(&client), &order)).await?)
         }
         SettleCommand::Final(FinalArgs { stage, reference, out, expect }) => {
@@ -206,7 +209,12 @@ async fn correct(
     CorrectArgs { which, currency, reference, out, anyway }: CorrectArgs,
     stage: Stage,
 ) -> Result<(), Failure> {
-    let order = Order { currencies: Vec::from_iter(currency), notices: out, anyway, ..which.order() };
+    let order = Order {
+        currencies: Vec::from_iter(currency),
+        notices: out,
+        overrides: anyway.given()?,
+        ..which.order()
+    };
     let Corrected { done, positions } =
         Box::pin(steps::correct(context(&which.connect()?), &order, stage, &reference)).await?;
     let (state, lines) = match stage {

@@ -201,6 +201,7 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
                 late: if args.roll_late { LateRule::Roll } else { LateRule::Refuse }.into(),
                 days: if args.sessions { DaysRule::Sessions } else { DaysRule::Labels }.into(),
                 plain_names: args.plain_names,
+                production: false,
             };
             if args.plain_names {
                 ensure_no_old_node(&client, "plain_names").await?;

@@ -184,9 +184,11 @@ fn the_overview_says_each_state_in_a_sentence() {
         ),
         (
             |all| {
-                node(all, 0)
-                    .unsalvaged
-                    .push(v1::UnsalvagedHistory { id: "7f".into(), description: ODD.into() })
+                node(all, 0).unsalvaged.push(v1::UnsalvagedHistory {
+                    concerns_production: false,
+                    id: "7f".into(),
+                    description: ODD.into(),
+                })
             },
             "warn",
             &["Not salvaged", "Acknowledged payments may be missing.", "tercet recovery status", ESCAPED],

@@ -12,8 +12,8 @@ use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_proto::text::quote;
 use tercet_proto::tls::Who;
 
-use super::likeness::Skeleton;
 use super::{Grant, Pattern, Table};
+use crate::likeness::Skeleton;
 
 /// Begins a line that confirms one name. It is a comment, so that every version reads the table and approvers sign it.
 const INTENDED: &str = "# intended:";

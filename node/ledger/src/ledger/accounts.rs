@@ -37,22 +37,29 @@ pub struct Account {
 
 impl Account {
     /// What restricts its balance in a currency.
-    pub(super) fn terms(&self, currency: [u8; 3]) -> Terms {
-        let limit = self.limits.iter().find(|limit| limit.currency == currency);
+    pub(super) fn terms(&self, currency: [u8; 3], default_floor: Option<i64>) -> Terms {
         let mut terms = Terms::default();
-        self.apply(&mut terms, limit);
+        self.renew(&mut terms, currency, default_floor);
         terms
     }
 
-    fn apply(&self, terms: &mut Terms, limit: Option<&AccountLimit>) {
-        terms.status = self.status;
-        terms.limit = limit.copied().unwrap_or_default();
-        terms.participant = if self.role == Role::Position { self.participant } else { 0 };
+    fn limit(&self, currency: [u8; 3]) -> AccountLimit {
+        self.limits.iter().find(|limit| limit.currency == currency).copied().unwrap_or_default()
+    }
+
+    /// Whether a bank could pay from it without limit, unless the journal has a default floor.
+    pub(super) fn lacks_floor(&self, currency: [u8; 3]) -> bool {
+        self.role == Role::Position && !self.is_closed() && self.limit(currency).floor.is_none()
     }
 
     /// Changes what restricts its balance in a currency, but not what is held there.
-    pub(super) fn renew(&self, terms: &mut Terms, currency: [u8; 3]) {
-        self.apply(terms, self.limits.iter().find(|limit| limit.currency == currency));
+    pub(super) fn renew(&self, terms: &mut Terms, currency: [u8; 3], default_floor: Option<i64>) {
+        terms.status = self.status;
+        terms.limit = self.limit(currency);
+        if self.lacks_floor(currency) {
+            terms.limit.floor = default_floor;
+        }
+        terms.participant = if self.role == Role::Position { self.participant } else { 0 };
     }
 
     pub(super) const fn role(&self) -> Role {
@@ -68,6 +75,8 @@ impl Account {
 /// The declared accounts of a journal.
 pub(super) struct Accounts {
     by_name: BTreeMap<Box<str>, Account>,
+    /// The floor of a POSITION account that has none of its own.
+    pub(super) default_floor: Option<i64>,
     /// Their names by number. Number 0 is nobody.
     participants: Vec<Arc<str>>,
     numbers: HashMap<Arc<str>, u32>,
@@ -95,6 +104,7 @@ impl Default for Accounts {
     fn default() -> Self {
         Self {
             by_name: BTreeMap::new(),
+            default_floor: None,
             participants: vec!["".into()],
             numbers: HashMap::new(),
             changed: BTreeSet::new(),

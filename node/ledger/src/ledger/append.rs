@@ -114,7 +114,7 @@ pub(super) fn append(
     let mut unmet = None;
     if view.clauses().next().is_some() {
         journal.dirty |= !std::mem::replace(&mut journal.options.has_clauses, true);
-        unmet = conditions::judge(journal, keys, view)?;
+        unmet = conditions::judge(journal, keys, view, log_index)?;
     }
     let mark = keys.mark();
     let mut attempt = Attempt::new(journal, keys, view, entries, recorded_at_us);

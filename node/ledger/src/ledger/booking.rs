@@ -284,7 +284,7 @@ impl Journal {
             let currency = currency.ok_or_else(|| Refused::at(Reason::CurrencyUnknown, at))?;
             let accounts = &self.accounts;
             let terms = |name: &str| match accounts.get(name) {
-                Some(account) => Ok(Some(account.terms(posting.currency))),
+                Some(account) => Ok(Some(account.terms(posting.currency, accounts.default_floor))),
                 None if settings.rules.declared_accounts => Err(Reason::AccountUnknown),
                 None => Ok(None),
             };
@@ -447,7 +447,7 @@ impl Journal {
         for (balance, currency) in balances {
             let terms = self.balances.terms_mut(balance);
             match &account {
-                Some(account) => account.renew(terms, currency),
+                Some(account) => account.renew(terms, currency, self.accounts.default_floor),
                 None => terms.clear_rule(),
             }
         }

@@ -331,6 +331,7 @@ impl Ledger {
         })?;
         self.each_of_journals(TAG_OPTIONS, "options", index, &mut |journal, _, value| {
             journal.options.load(value)?;
+            journal.renew_default_floor();
             journal.days.widen(journal.options.currencies.len());
             Ok(())
         })?;
@@ -473,7 +474,7 @@ fn load_balance(journal: &mut Journal, key: &[u8], value: &[u8]) -> Result<(), L
 fn terms_of(accounts: &Accounts, balance: &[u8]) -> Option<Terms> {
     let (account, currency) = split(balance)?;
     let currency = currency.as_bytes().try_into().ok()?;
-    accounts.get(account).map(|account| account.terms(currency))
+    accounts.get(account).map(|account| account.terms(currency, accounts.default_floor))
 }
 
 /// Key text16, expiry date u32 (0: none), postings u8 count, each: debit u8, left u64, account text8, currency 3.

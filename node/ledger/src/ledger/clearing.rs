@@ -29,8 +29,8 @@ pub(super) struct Pending(Option<Box<Changes>>);
 struct Changes {
     settling: Settling,
     by_account: ByAccount,
-    /// The seq of an amendment that asks for unique references, for settlement by account, and for the payment rules.
-    rules: [Option<u64>; 3],
+    /// The seq of an amendment that asks for unique references, for settlement by account, for the payment rules, and for production.
+    rules: [Option<u64>; 4],
     /// The seq of an amendment that sets the time-out of holds, and the seconds.
     hold_timeout: Option<(u64, u32)>,
     /// The seq of one that releases inherited holds.
@@ -72,13 +72,17 @@ impl Pending {
                 Seal::judge(&body, journal.first_open_date(), journal.options.last_seal)
             }
             Some(BodyView::Amendment(body)) => {
-                let payment_rules =
-                    body.unique_references && request.clauses().any(|clause| clause == Clause::PaymentRules);
-                changes.rules = [body.unique_references, body.settle_by_account, payment_rules]
-                    .map(|is_asked| is_asked.then_some(seq));
+                let payment_rules = body.production
+                    || body.unique_references
+                        && request.clauses().any(|clause| clause == Clause::PaymentRules);
+                changes.rules =
+                    [body.unique_references, body.settle_by_account, payment_rules, body.production]
+                        .map(|is_asked| is_asked.then_some(seq));
                 changes.hold_timeout = body.hold_timeout_seconds.map(|seconds| (seq, seconds));
                 changes.release = body.release_inherited_holds.then_some(seq);
-                let judged = journal.options.judge(&body, journal.days.first_without_postings());
+                let is_ready = if body.production { journal.ensure_ready_for_production() } else { Ok(()) };
+                let judged = is_ready
+                    .and_then(|()| journal.options.judge(&body, journal.days.first_without_postings()));
                 judged.map(|amendment| changes.amendment = Some(amendment))
             }
             _ => Ok(()),
@@ -111,11 +115,16 @@ impl Pending {
             }
         }
         let options = &mut journal.options;
-        let rules =
-            [&mut options.unique_references, &mut options.settle_by_account, &mut options.payment_rules];
+        let rules = [
+            &mut options.unique_references,
+            &mut options.settle_by_account,
+            &mut options.payment_rules,
+            &mut options.production,
+        ];
         for (rule, asked) in rules.into_iter().zip(changes.rules) {
             *rule = rule.or(asked.map(|seq| Since { seq, log_index }));
         }
+        journal.renew_default_floor();
         if let Some((seq, seconds)) = changes.hold_timeout {
             journal.options.timeouts.set(seq, log_index, seconds, &journal.holds);
         }

@@ -424,6 +424,8 @@ impl Journal {
             unique_references_from: Since::seq_at(self.options.unique_references, shown),
             payment_rules_from: Since::seq_at(self.options.payment_rules, shown),
             settle_by_account_from: Since::seq_at(self.options.settle_by_account, shown),
+            production: Since::seq_at(self.options.production, shown) > 0,
+            production_from: Since::seq_at(self.options.production, shown),
             hold_timeout_seconds: self.options.timeouts.seconds_at(shown),
             hold_timeout_from: self.options.timeouts.first_seq_at(shown),
             ..v1::Journal::default()

@@ -21,6 +21,7 @@ use super::accounts::Account;
 use super::journal::Journal;
 use super::names::{Name, NameKind, names_in};
 use super::{Ledger, LedgerError, PreparedCommand};
+use crate::records::{self, is_own_account, is_own_key};
 
 /// So many further entries with the same fault are named in a refusal.
 const OTHERS_SHOWN: usize = 8;
@@ -85,7 +86,9 @@ impl NamesInFlight {
             let mut commands = self.proposals.values().flat_map(|one| &one.unread);
             let may_be_created =
                 commands.any(|other| other.journal() == Some(name) && other.entry_count() == 0);
-            return if may_be_created { Screened::Wait } else { Screened::Pass };
+            // The amendment of a new production journal has to share a proposal with its creation.
+            let is_first = command.entries().all(|entry| entry.key() == records::PRODUCTION);
+            return if may_be_created && !is_first { Screened::Wait } else { Screened::Pass };
         };
         let is_concerned = self.concerns(command);
         if !is_concerned && !ledger.odd_names.has_any_in(journal.id) {
@@ -187,10 +190,19 @@ impl Known<'_> {
         mut earlier: Option<&mut Earlier<'c>>,
     ) -> Result<Option<Refusal>, LedgerError> {
         for (place, name) in names_in(entry) {
-            if self.journal.options.plain_names && !is_plain(name) {
+            let kind = place.kind();
+            let options = &self.journal.options;
+            if !is_plain(name)
+                && (options.plain_names || options.production.is_some() && !self.has(kind, name)?)
+            {
                 return Ok(Some(refusal(place, name, None)));
             }
-            let (kind, plain) = (place.kind(), plain_form(name));
+            let plain = plain_form(name);
+            let is_own = || match kind {
+                NameKind::Key => is_own_key(name),
+                NameKind::Account => is_own_account(name),
+                NameKind::Participant => false,
+            };
             let odd = self.ledger.odd_names.find(self.journal.id, kind, &plain);
             // Closing an account that was opened by a slip frees its plain name for a declaration.
             let is_given_up = |other: &str| {
@@ -198,7 +210,8 @@ impl Known<'_> {
                     && plain == name
                     && self.journal.account(other).is_some_and(Account::is_closed)
             };
-            let mut other = odd.filter(|other| *other != name && !is_given_up(other));
+            let mut other =
+                odd.filter(|other| *other != name && !is_given_up(other) && !(plain == name && is_own()));
             if plain != name && self.has(kind, &plain)? {
                 other = Some(&plain);
             }

@@ -21,6 +21,8 @@ const CLAUSES: u8 = 16;
 const RULES: u8 = 32;
 const TIMEOUTS: u8 = 64;
 const PAYMENT_RULES: u8 = 128;
+/// The flags' byte is full. This bit in the seq of the payment rules says that the amendment of a production journal follows in the same form.
+const MORE_RULES: u64 = 1 << 63;
 
 /// The amendment that has turned a rule on.
 #[derive(Debug, Clone, Copy, Default)]
@@ -52,6 +54,7 @@ pub(super) struct Options {
     pub(super) settle_by_account: Option<Since>,
     /// The amendment from which on unique references follow [`crate::payment`].
     pub(super) payment_rules: Option<Since>,
+    pub(super) production: Option<Since>,
     pub(super) timeouts: Timeouts,
     /// All its currencies. Those that were added are at the end.
     pub(super) currencies: Vec<CurrencySpec>,
@@ -73,6 +76,7 @@ impl Options {
             unique_references: None,
             settle_by_account: None,
             payment_rules: None,
+            production: None,
             timeouts: Timeouts::default(),
             currencies: settings.currencies.clone(),
             added_at: Vec::new(),
@@ -153,7 +157,8 @@ impl Options {
 
     /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections, 8 net limits, 16 clauses, 32 rules, 64 time-outs, 128 payment
     /// rules). With 64: [`Timeouts::encode`]. With 32: seq u64 and log index u64 of the amendments for unique references and for settlement by
-    /// account (0: none). With 128: the same for the payment rules. With 2: first session with caps u32 (0: none), log index u64; last
+    /// account (0: none). With 128: the same for the payment rules; see [`MORE_RULES`].
+    /// With 2: first session with caps u32 (0: none), log index u64; last
     /// sealed date u32 (0: none), hash 32; for each added currency: code 3, digits u8, log index u64. None: there is nothing to store.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
@@ -177,6 +182,10 @@ impl Options {
             }
         }
         if let Some(Since { seq, log_index }) = self.payment_rules {
+            let later = self.production.map_or(0, |_| MORE_RULES);
+            value.extend([seq | later, log_index].map(u64::to_le_bytes).as_flattened());
+        }
+        if let Some(Since { seq, log_index }) = self.production {
             value.extend([seq, log_index].map(u64::to_le_bytes).as_flattened());
         }
         if self.has_level_two_entries {
@@ -215,7 +224,11 @@ impl Options {
                 }
             }
             if flags & PAYMENT_RULES != 0 {
-                self.payment_rules = Some(Since { seq: reader.u64("")?, log_index: reader.u64("")? });
+                let seq = reader.u64("")?;
+                self.payment_rules = Some(Since { seq: seq & !MORE_RULES, log_index: reader.u64("")? });
+                if seq & MORE_RULES != 0 {
+                    self.production = Some(Since { seq: reader.u64("")?, log_index: reader.u64("")? });
+                }
             }
             if self.has_level_two_entries {
                 self.caps = Some((reader.u32("")?, reader.u64("")?)).filter(|(from, _)| *from > 0);

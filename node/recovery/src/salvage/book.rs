@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 
 use tercet_clearing::describe_refusal;
+use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::{Reason, Retry};
 use tercet_proto::v1;
@@ -183,7 +184,13 @@ impl Pass<'_> {
                 .await?,
             ..Default::default()
         };
-        let refusal = match self.client.append(append).await {
+        // The lost history has taken this step, and the entries before it are decided. Otherwise the recovery could never end.
+        let overrides = Overrides::vouching(
+            &[Doubt::OpenRecovery, Doubt::SkippedDays, Doubt::FutureDate],
+            "salvage repeats this step of the lost history",
+        );
+        let client = self.client;
+        let refusal = match overrides.run(client, &first.journal, || client.append(append.clone())).await {
             Ok(response) => {
                 self.tally.booked +=
                     response.receipts.iter().filter(|receipt| !receipt.replayed).count() as u64;
@@ -222,11 +229,12 @@ async fn create_journals(
 ) -> Result<(), Error> {
     let present = client.journals().await?;
     for (lost, shared) in groups.iter().flat_map(History::journals) {
-        let journal = lost.to_proto(lost.head(), 0);
+        let journal = lost.to_proto(lost.head(), lost.created_index());
         if shared > 0 || present.iter().any(|known| known.name == journal.name) {
             continue;
         }
-        let v1::Journal { name, default_class, accounts, late, days, plain_names, .. } = journal;
+        let v1::Journal { name, default_class, accounts, late, days, plain_names, production, .. } = journal;
+        let accounts = if production { v1::AccountsRule::DeclaredForProduction.into() } else { accounts };
         let currencies = lost.settings().currencies.iter().map(|currency| currency.to_proto()).collect();
         let business_date = lost.settings().business_date.to_string();
         let request = v1::CreateJournalRequest {
@@ -238,6 +246,7 @@ async fn create_journals(
             late,
             days,
             plain_names,
+            production,
         };
         tally.created.push(client.create_journal(request).await?.name);
     }

@@ -298,7 +298,10 @@ impl Judge {
         if is_timeout(entry) {
             return self.holds.get(&salvaged.journal)?.review_timeout(old, holders, verdict);
         }
-        let verdict = timeouts::review_amendment(old, holders, verdict);
+        let mut verdict = timeouts::review_amendment(old, holders, verdict);
+        if tercet_ledger::records::is_waiver_key(&entry.key) && has_same_content == Some(false) {
+            verdict = verdict.moot("the same doubt has been waived again");
+        }
         let is_there = has_same_content == Some(true) && own.is_some_and(|own| own.refused.is_none());
         if !is_there && verdict.now != Now::New {
             if entry.kind() == Kind::Hold {

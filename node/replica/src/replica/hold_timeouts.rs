@@ -19,7 +19,6 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
-use tercet_proto::v1::abandoned_history::State;
 use tercet_storage::mutants::Mutant;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -43,24 +42,6 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const PREPARED_BYTES: usize = 256 << 10;
 /// Maximum number of VOIDs in one proposal. Each reads its hold's key from a table, and probes and payments wait while they are applied.
 const PROPOSED_AT_ONCE: usize = 256;
-
-impl Replica {
-    /// Whether a takeover or a restore may have lost entries that are neither salvaged nor written off. True while this node cannot tell.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_recovery_open(&self) -> bool {
-        let Some(zero) = self.group_zero().ok().filter(|zero| zero.is_opened()) else { return true };
-        let ledger = zero.state().ledger();
-        let skipped = if Mutant::OnlyNewestHistory.is_planted() {
-            ledger.abandoned().count().saturating_sub(1)
-        } else {
-            0
-        };
-        ledger.cluster().is_none()
-            || self.is_original(&ledger)
-            || ledger.abandoned().skip(skipped).any(|history| history.state() == State::Open)
-    }
-}
 
 /// The ages of one group's holds.
 #[derive(Default)]

@@ -10,7 +10,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_proto::v1::old_end::Basis;
 
-use crate::ledger::{Command, Preference, describe_history};
+use crate::ledger::{Command, Journal, Preference, describe_history};
 use crate::level;
 use crate::raft::group::NoReadPoint;
 use crate::replica::Replica;
@@ -41,13 +41,20 @@ pub async fn histories(replica: &Replica) -> Result<Vec<v1::AbandonedHistory>, R
 /// The open histories, as far as this node has applied the log.
 pub fn unsalvaged(node: &Replica) -> Vec<v1::UnsalvagedHistory> {
     let Ok(zero) = node.group_zero() else { return Vec::new() };
-    let ledger = zero.state().ledger();
-    let open = ledger.abandoned().filter(|history| history.state() == State::Open);
-    open.map(|history| v1::UnsalvagedHistory {
-        id: history.id.clone(),
-        description: describe_history(history),
-    })
-    .collect()
+    let open: Vec<_> = {
+        let ledger = zero.state().ledger();
+        let open = ledger.abandoned().filter(|history| history.state() == State::Open);
+        open.map(|history| (history.id.clone(), describe_history(history))).collect()
+    };
+    let concerns_production = !open.is_empty()
+        && node
+            .groups
+            .running()
+            .iter()
+            .any(|group| group.state().ledger().journals(None).any(Journal::is_production));
+    open.into_iter()
+        .map(|(id, description)| v1::UnsalvagedHistory { id, description, concerns_production })
+        .collect()
 }
 
 /// Answers `GetRecovery`.

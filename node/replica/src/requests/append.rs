@@ -5,15 +5,18 @@
 pub(super) mod bundle;
 mod clearing;
 mod create;
+mod doubts;
 mod fate;
 mod held_returns;
 mod receipts;
+mod review;
 mod seal;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 
+use tercet_ledger::doubts::Ending;
 use tercet_proto::canonical::{
     BusinessDate, CurrencySpec, JournalRules, JournalSettings, Refused, hidden_accounts,
 };
@@ -30,7 +33,7 @@ use tokio::sync::Semaphore;
 pub use self::bundle::append_bundle;
 pub use self::create::create_journal;
 use self::receipts::receipts;
-use super::level::{CORRECTIONS, LEVEL_TWO_KINDS, NET_LIMITS, at_level};
+use super::level::{CORRECTIONS, LEVEL_TWO_KINDS, NET_LIMITS, PRODUCTION, at_level};
 use super::reader::{journal_not_found, look_up_in_turn};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
@@ -94,6 +97,7 @@ impl Admitted {
         let prepared = Arc::new(prepared?);
         let zones = replica.topology.zones.iter().map(|zone| zone.name.as_str());
         ensure_receipts_fit(&request, zones)?;
+        doubts::ensure_waivers_have_reasons(&request)?;
         let bytes = bytes_in_work(&request, &prepared);
         let _permit = replica.admission.admit(bytes)?;
         Ok(Self { request, is_attempted: false, prepared, bytes, _permit, geo_share: None })
@@ -139,32 +143,52 @@ impl Admitted {
             if let Some(answer) = at_level(replica, &zero, caller.hops, needed, forward).await? {
                 return Ok(answer);
             }
-            let checked = || async {
-                match seal::check(replica, &group, request).await {
-                    Ok(()) => match clearing::with_payment_rules(replica, request, prepared) {
-                        Ok(prepared) => append_here(replica, &group, request, prepared).await,
-                        Err(refusal) => Local::Refused(refusal),
-                    },
-                    Err(NoReadPoint::NotLeader(_)) => Local::NotLeader,
-                    Err(NoReadPoint::Refused(refusal)) => Local::Refused(refusal),
-                }
-            };
+            let checked = || append_checked(replica, &group, caller.author(), self);
             route(replica, &group, caller.hops, effect, checked, forward).await
         })
         .await
     }
 
-    /// None: the first. A request with a kind of level 2 has no entries of other kinds.
+    /// None: the first, and the leader has nothing special to check. A request with a kind of level 2 has no entries of other kinds.
     fn needed_level(&self) -> Option<(u16, &'static str)> {
+        let first = self.request.entries.first()?;
+        if matches!(&first.body, Some(v1::entry::Body::Amendment(amendment)) if amendment.production) {
+            return Some(PRODUCTION);
+        }
         if let Some(field) = clearing::field_of_level_four(&self.request) {
             return Some((crate::level::CLEARING_RULES, field));
         }
         if self.request.net_limits {
             return Some(NET_LIMITS);
         }
-        self.request.entries.first().filter(|entry| entry.kind().needs_level_two())?;
+        if !first.kind().needs_level_two() {
+            return Ending::by_entry(first).map(|_| (crate::level::FIRST, ""));
+        }
         let corrects = |entry: &v1::Entry| matches!(&entry.body, Some(v1::entry::Body::Settlement(body)) if body.stage().is_correction());
         Some(if self.request.entries.iter().any(corrects) { CORRECTIONS } else { LEVEL_TWO_KINDS })
+    }
+}
+
+/// Appends a request that the leader checks beforehand, and whose answer it reviews.
+async fn append_checked(
+    replica: &Replica,
+    group: &Arc<Group>,
+    author: &str,
+    admitted: &Admitted,
+) -> Local<v1::AppendResponse> {
+    let request = &admitted.request;
+    let checked = async {
+        seal::check(replica, group, request).await?;
+        doubts::check(replica, group, request).await?;
+        clearing::with_payment_rules(replica, request, &admitted.prepared).map_err(NoReadPoint::Refused)
+    };
+    match checked.await {
+        Ok(prepared) => {
+            let answer = append_here(replica, group, request, prepared).await;
+            review::Review { replica, group, author, request }.complete(answer)
+        }
+        Err(NoReadPoint::NotLeader(_)) => Local::NotLeader,
+        Err(NoReadPoint::Refused(refusal)) => Local::Refused(refusal),
     }
 }
 
@@ -380,7 +404,11 @@ async fn into_answer(
                     if receipts.iter().any(|receipt| receipt.refused.is_some()) {
                         Box::pin(fate::add_to_receipts(group, request, &mut receipts)).await;
                     }
-                    Local::Done(v1::AppendResponse { receipts, net_limits: request.net_limits })
+                    Local::Done(v1::AppendResponse {
+                        receipts,
+                        net_limits: request.net_limits,
+                        warnings: Vec::new(),
+                    })
                 }
                 Err(refusal) => Local::Refused(refusal),
             }

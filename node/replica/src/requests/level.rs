@@ -22,6 +22,9 @@ pub(super) const CORRECTIONS: (u16, &str) = (crate::level::CORRECTIONS, "settlem
 /// The same for an append with net limits.
 pub(super) const NET_LIMITS: (u16, &str) = (crate::level::NET_LIMITS, "net_limits");
 
+/// The same for a production journal.
+pub(super) const PRODUCTION: (u16, &str) = (crate::level::PRODUCTION, "production");
+
 /// None: the cluster has the level that `field` needs, and the request goes on here. Otherwise the answer of the leader of group 0.
 pub(super) async fn at_level<T, E, F>(
     replica: &Replica,

@@ -4,15 +4,19 @@
 //! appends the notes of delivery's progress, and nothing else.
 
 use tercet_ledger::access::Act;
-use tercet_ledger::records::{is_delivery_key, is_reserved_key};
+use tercet_ledger::records::{is_delivery_key, is_reserved_key, resembles_reserved_key};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::text::spelling::plain_form;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
 
 use crate::replica::Replica;
+
+/// Maximum number of entries whose accounts are looked up while the ledger is locked.
+const ENTRIES_AT_ONCE: usize = 64;
 
 /// What an append needs to be allowed: as much as its strongest entry.
 #[must_use]
@@ -21,8 +25,7 @@ pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
         matches!(entry.kind(), Kind::Account | Kind::Cutoff | Kind::Session) || entry.kind().needs_level_two()
     };
     let is_record = |entry: &v1::Entry| {
-        is_reserved_key(&entry.key)
-            || is_delivery_key(&entry.key)
+        resembles_reserved_key(&entry.key)
             || entry.link.as_ref().is_some_and(|link| is_reserved_key(&link.key))
     };
     let is_reserved = || request.entries.iter().any(is_record) || posts_to_reserved_account(replica, request);
@@ -70,10 +73,29 @@ pub fn ensure_within_role(
 fn posts_to_reserved_account(replica: &Replica, request: &v1::AppendRequest) -> bool {
     let Some(group) = replica.group_or_zero(&request.journal) else { return false };
     // The set is shared, so the ledger is not locked while the postings are compared.
-    let reserved =
-        group.state().ledger().journal(&request.journal).map(|journal| journal.reserved_accounts());
-    let mut postings = request.entries.iter().flat_map(|entry| &entry.postings);
-    reserved.is_some_and(|reserved| {
-        !reserved.is_empty() && postings.any(|posting| reserved.contains(&posting.account))
-    })
+    let found = group
+        .state()
+        .ledger()
+        .journal(&request.journal)
+        .map(|journal| (journal.reserved_accounts(), journal.is_production()));
+    let Some((reserved, is_production)) = found else { return false };
+    let is_marked = |posting: &v1::Posting| {
+        reserved.contains(&posting.account) || reserved.contains(&plain_form(&posting.account))
+    };
+    let is_reserved_by_default = |entries: &[v1::Entry]| {
+        group.state().ledger().journal(&request.journal).is_some_and(|journal| {
+            entries.iter().any(|entry| {
+                entry.postings.iter().any(|posting| journal.reserves_by_default(entry.kind(), posting))
+            })
+        })
+    };
+    !reserved.is_empty() && request.entries.iter().flat_map(|entry| &entry.postings).any(is_marked)
+        || is_production && request.entries.chunks(ENTRIES_AT_ONCE).any(is_reserved_by_default)
+}
+
+/// Whether the author of an append may also read its journal.
+pub(super) fn may_read(replica: &Replica, author: &str, journal: &str) -> bool {
+    replica
+        .access_table()
+        .is_none_or(|table| author.parse::<Who>().is_ok_and(|who| table.allows_in(&who, Act::Read, journal)))
 }

@@ -193,7 +193,7 @@ fn inventory(node: &Node) -> Result<Inventory, Refusal> {
             let listed = journals.len();
             let ledger = group.state().ledger();
             for journal in ledger.journals(after.as_deref()).take(JOURNALS_AT_ONCE) {
-                let is_production = journal.to_proto(journal.head(), u64::MAX).production;
+                let is_production = journal.is_production();
                 journals.push(KnownJournal { name: journal.name().to_string(), is_production });
             }
             let Some(last) = journals[listed..].last() else { break };

@@ -3,6 +3,8 @@
 //! Invariants: nothing is appended; the caller's right to read the journal was checked, and its share of threads and memory is used; no
 //! other task waits for a plan's computation.
 
+mod assessor;
+
 use std::sync::{Arc, LazyLock};
 
 use futures::stream::{self, BoxStream};
@@ -17,6 +19,7 @@ use tercet_replica::blocking::{half_of_cores, wait_for};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+pub(crate) use self::assessor::with_assessor;
 use crate::controller::access;
 use crate::doors::Held;
 use crate::level::CLEARING_RULES;
@@ -37,13 +40,16 @@ pub(super) async fn plan(
     node.ensure_level(CLEARING_RULES, "")?;
     let local = Local { node, asker };
     let turn = PLANS.acquire().await;
-    let mut planning = Box::pin(settle::outline(Context { journals: &local, host: &local }, request));
-    // It computes between its reads. `Asker::work` would hold the turn that those reads need.
-    let plan =
-        future::poll_fn(|context| wait_for(|| planning.poll_unpin(context))).await.map_err(refusal_of)?;
+    let plan = off_the_workers(settle::outline(Context { journals: &local, host: &local }, request)).await?;
     drop(turn);
     let held = local.asker.room(plan.encoded_len()).await?;
     Ok((plan, held))
+}
+
+/// Runs planning, which computes between its reads. `Asker::work` would hold the turn that those reads need.
+async fn off_the_workers<T>(planning: impl Future<Output = Result<T, Failure>>) -> Result<T, Refusal> {
+    let mut planning = Box::pin(planning);
+    future::poll_fn(|context| wait_for(|| planning.poll_unpin(context))).await.map_err(refusal_of)
 }
 
 fn refusal_of(Failure { kind, message, refusal }: Failure) -> Refusal {

@@ -13,6 +13,9 @@ impl Node {
     pub(crate) fn topology_info(&self, dialled: &str) -> v1::TopologyInfo {
         let mut info = self.present_topology().to_info();
         info.level = self.identity.level();
+        // This only informs commands. The leader judges each step itself.
+        info.open_recovery = self.open_recovery().unwrap_or_default();
+        info.alone = !self.epochs.state().lost_zones().is_empty();
         let mut retired = self.topology.to_info().nodes;
         retired.retain(|node| info.nodes.iter().all(|present| present.id != node.id));
         info.retired_nodes = retired;

@@ -1,14 +1,15 @@
 //! What is implausible about ending a session, cutting a date off or sealing it, none of which can be undone.
 //!
-//! Invariants: doubts are named before anything is appended; they stop a command only if a flag asks for that; what was done before raises
-//! none.
+//! Invariants: doubts are named before anything is appended; they stop a command only in a production journal, or if a flag asks for that;
+//! what was done before raises none.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
-use tercet_calendar::{Calendar, days_between, has_begun};
+use tercet_calendar::Calendar;
+use tercet_ledger::doubts::{Ending, Finding, unsettled};
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
@@ -17,11 +18,10 @@ use tercet_proto::v1::settlement::Stage;
 use tercet_clearing::schedule::{self, Progress, Step};
 
 use crate::clearing::clock;
+use crate::common::anyway::AnywayArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{counted, print, printable, warn};
+use crate::common::output::{print, printable, warn};
 
-/// Easter closes so many weekdays in a row.
-const HOLIDAYS_IN_A_ROW: usize = 2;
 /// A step may come so long before its time.
 const EARLY_SECONDS: i64 = 120;
 
@@ -31,9 +31,11 @@ pub(super) struct CareArgs {
     /// Says what would happen and what is implausible, and appends nothing
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Refuses what is implausible, instead of warning of it
+    /// Refuses what is implausible, instead of warning of it. A production journal always does, except for an empty session
     #[arg(long)]
     strict: bool,
+    #[command(flatten)]
+    pub(super) anyway: AnywayArgs,
 }
 
 /// The flag of a step that a calendar has, too.
@@ -60,25 +62,41 @@ impl CalendarArg {
 }
 
 /// What a command is about to do to a journal.
+#[derive(Default)]
 pub(super) struct Outlook<'a> {
     pub(super) journal: &'a str,
     pub(super) effects: Vec<String>,
+    pub(super) endings: Vec<Ending>,
+    /// What a production journal refuses, beside an open recovery.
+    pub(super) findings: Vec<Finding>,
+    /// What only `--strict` or `--calendar` refuses.
     pub(super) doubts: Vec<String>,
 }
 
 impl CareArgs {
-    /// Names the doubts, and in a dry run the effects.
+    /// Names the doubts, and in a dry run the effects. If the step may go on, it appends the waivers.
     ///
     /// # Errors
-    /// Exit code 3 for a doubt, with `--strict` or a calendar.
-    pub(super) fn weigh(
+    /// Exit code 3 for a doubt in a production journal, with `--strict`, or with a calendar.
+    pub(super) async fn weigh(
         &self,
-        outlooks: &[Outlook<'_>],
+        client: &Client,
+        outlooks: Vec<Outlook<'_>>,
         has_calendar: bool,
         json: bool,
     ) -> Result<(), Failure> {
-        let mut all = Vec::new();
-        for Outlook { journal, effects, doubts } in outlooks {
+        let overrides = self.anyway.given()?;
+        let recovery = client.topology().await?.open_recovery;
+        let mut warnings = Vec::new();
+        let mut is_doubted = false;
+        let mut checked = Vec::new();
+        for Outlook { journal, effects, endings, mut findings, mut doubts } in outlooks {
+            let settings = client.get_journal(journal, v1::Consistency::Linearizable).await?;
+            let is_open =
+                |finding: &Finding| !settings.production && !overrides.doubts.contains(&finding.doubt);
+            is_doubted |= !doubts.is_empty() || findings.iter().any(is_open);
+            findings.extend(endings.iter().filter_map(|ending| ending.recovery_finding(&recovery)));
+            doubts.extend(findings.iter().map(|finding| finding.message.clone()));
             let name = printable(journal);
             if self.dry_run && json {
                 let told =
@@ -87,50 +105,46 @@ impl CareArgs {
             } else if self.dry_run {
                 effects.iter().try_for_each(|effect| print(&format!("{name}: {effect}")))?;
             }
-            all.extend(doubts.iter().map(|doubt| format!("{name}: implausible: {doubt}")));
+            warnings.extend(doubts.iter().map(|doubt| format!("{name}: implausible: {doubt}")));
+            overrides
+                .check(client, &settings, &findings)
+                .await
+                .map_err(|failure| Failure::from(failure).while_doing(&name))?;
+            checked.push((settings, findings));
         }
-        if !all.is_empty() && (self.strict || has_calendar) {
+        if is_doubted && (self.strict || has_calendar) {
             let flag = if has_calendar { "--calendar" } else { "--strict" };
-            let message = format!("{}\nnothing was done; if it is meant, leave {flag} out", all.join("\n"));
+            let message =
+                format!("{}\nnothing was done; if it is meant, leave {flag} out", warnings.join("\n"));
             return Err(Failure::new(Exit::Refused, message));
         }
-        all.iter().for_each(|doubt| warn(doubt));
+        warnings.iter().for_each(|doubt| warn(doubt));
+        for (settings, findings) in checked.iter().filter(|_| !self.dry_run) {
+            overrides.record(client, settings, findings).await?;
+        }
         Ok(())
     }
 }
 
-/// The doubts about a cut-off. Without a calendar, the time is this machine's.
+/// What a calendar says against a cut-off.
 pub(super) fn of_cut(
     closing: BusinessDate,
     next: BusinessDate,
-    calendar: Option<&Calendar>,
+    calendar: &Calendar,
     now: i64,
 ) -> Vec<String> {
-    let (days, weekdays) = days_between(closing, next);
-    let passed = format!(
-        "{closing} to {next} passes over {}, and none of them can be a business date afterwards",
-        counted(days as u64, "day", "days")
-    );
-    let doubts = match calendar.map(|calendar| (calendar, calendar.next_business_day(closing))) {
-        None => [
-            (weekdays > HOLIDAYS_IN_A_ROW)
-                .then(|| format!("{passed}: are they holidays, or is --next mistyped?")),
-            (!has_begun(closing, now)).then(|| format!("{closing} has not begun yet")),
-        ],
-        Some((calendar, None)) => [
-            Some(format!(
-                "the calendar is for {}, and names no business day after {closing}",
-                calendar.validity()
-            )),
-            None,
-        ],
-        Some((calendar, Some(expected))) => [
-            (expected != next).then(|| format!("the business day after {closing} is {expected}, not {next}")),
-            (now + EARLY_SECONDS < calendar.cut_off(closing)).then(|| {
-                format!("{closing} is to be cut off only at {}", calendar.local(calendar.cut_off(closing)))
-            }),
-        ],
+    let Some(expected) = calendar.next_business_day(closing) else {
+        return vec![format!(
+            "the calendar is for {}, and names no business day after {closing}",
+            calendar.validity()
+        )];
     };
+    let doubts = [
+        (expected != next).then(|| format!("the business day after {closing} is {expected}, not {next}")),
+        (now + EARLY_SECONDS < calendar.cut_off(closing)).then(|| {
+            format!("{closing} is to be cut off only at {}", calendar.local(calendar.cut_off(closing)))
+        }),
+    ];
     doubts.into_iter().flatten().collect()
 }
 
@@ -144,9 +158,12 @@ pub(super) async fn of_close(
     let number = session.number;
     let doubt = match timed {
         _ if session.round == 0 => None,
-        None => {
-            (session.entries == 0).then(|| format!("session {number} is empty: was the one before it meant?"))
+        None if session.entries > 0
+            || client.get_journal(journal, v1::Consistency::Linearizable).await?.production =>
+        {
+            None
         }
+        None => Some(format!("session {number} is empty: was the one before it meant?")),
         Some((calendar, now)) => match Progress::read(client, journal, calendar).await?.0.next(calendar) {
             (Step::Cut(_), _) => {
                 Some(format!("session {number} is the last of its date, and the cut-off ends it"))
@@ -163,9 +180,9 @@ pub(super) async fn of_seal(
     client: &Client,
     journal: &str,
     dates: RangeInclusive<&str>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<Finding>, Failure> {
     let open = client.session(journal, 0).await?;
-    let mut unsettled = Vec::new();
+    let mut found = Vec::new();
     // A late session may have the number after the open one.
     let newest = if open.round == 1 && open.number > 1 { open.number + 1 } else { open.number };
     for number in (1..=newest).rev() {
@@ -181,13 +198,13 @@ pub(super) async fn of_seal(
             let is_owed = |it: &v1::Position| {
                 !it.participant.is_empty() && it.position != "0" && !is_final(&it.currency)
             };
-            unsettled.extend(
-                positions.iter().any(is_owed).then(|| format!("session {number} of {date} is not settled")),
-            );
+            if positions.iter().any(is_owed) {
+                found.push(unsettled(schedule::date_of(date)?, number));
+            }
         }
     }
-    unsettled.reverse();
-    Ok(unsettled)
+    found.reverse();
+    Ok(found)
 }
 
 #[cfg(test)]
@@ -212,8 +229,14 @@ mod tests {
             let [closing, next] =
                 [closing, next].map(|day| BusinessDate::parse(&format!("2026-{day}")).unwrap());
             let now = calendar.parse_moment(&format!("2026-{now}")).unwrap();
-            for (calendar, expected) in [None, Some(&calendar)].into_iter().zip(expected) {
-                let said = of_cut(closing, next, calendar, now).join("; ");
+            let without: Vec<String> = Ending::Cutoff { closing, next }
+                .date_findings(now)
+                .into_iter()
+                .map(|it| it.message)
+                .collect();
+            for (said, expected) in [without, of_cut(closing, next, &calendar, now)].into_iter().zip(expected)
+            {
+                let said = said.join("; ");
                 assert!(
                     said.contains(expected) && said.is_empty() == expected.is_empty(),
                     "{closing}: {said}"

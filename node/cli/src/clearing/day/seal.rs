@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use tercet_proto::canonical::{DayRecord, SealView};
+use tercet_proto::canonical::{BusinessDate, DayRecord, SealView};
 use tercet_proto::client::{Client, ClientError, Progress};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -27,7 +27,9 @@ use crate::common::frozen::{day_of, of_read, progress};
 use crate::common::once::{self, append, append_named, is_refused_as, parse_date};
 use crate::common::output::{counted, hex, print, warn};
 use tercet_clearing::ends::close_entry;
-use tercet_clearing::geo::{Reach, append_geo};
+use tercet_clearing::geo::{Reach, WITHOUT_REMOTE_SITE, append_geo};
+use tercet_clearing::overrides::Overrides;
+use tercet_ledger::doubts::{Doubt, Ending, without_remote_site};
 use tercet_ledger::level;
 use tercet_ledger::records::PACK_WITH_HOLDS;
 
@@ -55,9 +57,6 @@ pub(crate) struct SealArgs {
     /// First closes the date's late session, if it is open; that cannot be taken back
     #[arg(long)]
     close_late: bool,
-    /// Goes on without the remote site
-    #[arg(long)]
-    anyway: bool,
     /// Seconds that the other nodes may take once a majority agrees
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_WAIT, value_parser = clap::value_parser!(u64).range(0..=86_400))]
     wait: u64,
@@ -91,7 +90,7 @@ struct Sealing<'a> {
     client: &'a Client,
     journal: &'a str,
     close_late: bool,
-    anyway: bool,
+    overrides: Overrides,
     wait: Duration,
     progress: Progress<'a>,
 }
@@ -129,10 +128,11 @@ fn in_json(journal: &str, sealed: &Sealed) -> String {
 /// # Errors
 /// What the cluster refused, or why it cannot be reached. Exit code 5 if the nodes' hashes give no majority.
 pub(crate) async fn seal(args: SealArgs) -> Result<(), Failure> {
-    let SealArgs { endpoint, journal, date, close_late, anyway, wait, care, json } = &args;
+    let SealArgs { endpoint, journal, date, close_late, wait, care, json } = &args;
     let (client, progress, wait) = (&endpoint.connect()?, &progress(*json), Duration::from_secs(*wait));
-    let sealing = Sealing { client, journal, close_late: *close_late, anyway: *anyway, wait, progress };
-    care.weigh(&[Box::pin(sealing.outlook(date)).await?], false, *json)?;
+    let sealing =
+        Sealing { client, journal, close_late: *close_late, overrides: care.anyway.given()?, wait, progress };
+    care.weigh(client, vec![Box::pin(sealing.outlook(date)).await?], false, *json).await?;
     if care.dry_run {
         return Ok(());
     }
@@ -143,10 +143,11 @@ pub(crate) async fn seal(args: SealArgs) -> Result<(), Failure> {
 impl Sealing<'_> {
     /// What sealing a date would do. It is refused as the sealing itself would be.
     async fn outlook(&self, date: &str) -> Result<Outlook<'_>, Failure> {
-        let mut outlook = Outlook { journal: self.journal, effects: Vec::new(), doubts: Vec::new() };
+        let mut outlook = Outlook { journal: self.journal, ..Outlook::default() };
         let (mut dates, mut earlier) = (Vec::new(), date.to_owned());
         if let Some(late) = self.late_to_close(date).await? {
             outlook.effects.push(ending(&late));
+            outlook.endings.push(Ending::Session(late.number));
             dates.push(date.to_owned());
             // The cut-off has frozen the date before, which is so the newest frozen one.
             earlier = match self.day("").await {
@@ -170,10 +171,11 @@ impl Sealing<'_> {
             dates.push(std::mem::replace(&mut earlier, day.previous_date));
         }
         dates.reverse();
+        outlook.endings.extend(dates.iter().filter_map(|date| BusinessDate::parse(date)).map(Ending::Seal));
         outlook.effects.extend(dates.iter().map(|date| format!("{date} would be sealed")));
         let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
         if let Some(first) = dates.first().filter(|_| journal.days() == v1::DaysRule::Sessions) {
-            outlook.doubts = doubts::of_seal(self.client, self.journal, first.as_str()..=date).await?;
+            outlook.findings = doubts::of_seal(self.client, self.journal, first.as_str()..=date).await?;
         }
         Ok(outlook)
     }
@@ -280,9 +282,9 @@ impl Sealing<'_> {
         match reach {
             Reach::EverySite => {}
             Reach::Alone => warn(&format!("after the takeover, the seal of {date} is in one site only")),
-            Reach::CityOnly if self.anyway => warn(&format!("{date}: {risk}")),
+            Reach::CityOnly if self.overrides.allows(Doubt::NoRemoteSite) => warn(&format!("{date}: {risk}")),
             Reach::CityOnly => {
-                let advice = "repeat the command when that site is back, or add --anyway";
+                let advice = format!("repeat the command when that site is back; {WITHOUT_REMOTE_SITE}");
                 return Err(Failure::new(Exit::Refused, format!("{risk}; {advice}")));
             }
         }
@@ -321,7 +323,11 @@ impl Sealing<'_> {
                 ..Failure::refused(Refusal::new(Reason::DayMismatch, "", why))
             });
         }
-        Ok(append_geo(self.client, self.journal, &entry, self.anyway).await?)
+        let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
+        self.overrides
+            .record(self.client, &journal, &[without_remote_site(Ending::Seal(date).to_string())])
+            .await?;
+        Ok(append_geo(self.client, self.journal, &entry, self.overrides.allows(Doubt::NoRemoteSite)).await?)
     }
 }
 

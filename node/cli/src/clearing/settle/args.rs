@@ -8,6 +8,7 @@ use tercet_proto::client::Client;
 use tercet_proto::limits::MAX_REFERENCE_CHARS;
 
 use crate::clearing::signing::SignArgs;
+use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::once::parse_date;
@@ -115,24 +116,23 @@ pub(super) struct StepArgs {
     /// The day on which the money moves. Without it: the journal's business date
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     value_date: Option<String>,
-    /// Goes on without the remote site, with a payout to a bank that owes something, or with an unusual value date
-    #[arg(long)]
-    anyway: bool,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     #[command(flatten)]
     restore: RestoreArgs,
 }
 
 impl StepArgs {
-    pub(super) fn order(&self) -> Order {
-        Order {
+    pub(super) fn order(&self) -> Result<Order, Failure> {
+        Ok(Order {
             currencies: self.currency.iter().cloned().collect(),
             instructions: self.out.clone(),
             notices: self.notices.clone(),
             value_date: self.value_date.clone(),
-            anyway: self.anyway,
+            overrides: self.anyway.given()?,
             after_restore: self.restore.given(),
             ..self.which.order()
-        }
+        })
     }
 }
 

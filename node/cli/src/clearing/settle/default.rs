@@ -144,7 +144,7 @@ fn show_largest(money: &Money<'_>, largest: &LargestDebtors) -> (String, Value) 
 pub(super) async fn cover(
     CoverArgs { step, defaulter, paid, correct, from, share, table: reading }: CoverArgs,
 ) -> Result<(), Failure> {
-    let (which, order) = (&step.which, step.order());
+    let (which, order) = (&step.which, step.order()?);
     let (client, asked) = (
         which.connect()?,
         CoverOrder { defaulters: defaulter, paid, correct, from, shares: share, table: reading.options() },
@@ -178,7 +178,7 @@ pub(super) async fn repay(
 ) -> Result<(), Failure> {
     let (client, asked) = (step.which.connect()?, RepayOrder { defaulter, amount, reference, correct });
     let Repaid { done, number, reference, value_date, parts, transfers, still_owed } =
-        Box::pin(settle::repay(context(&client), &step.order(), &asked)).await?;
+        Box::pin(settle::repay(context(&client), &step.order()?, &asked)).await?;
     let money = Money::of(&done.journal, &done.currency);
     let differs =
         correct || parts.iter().any(|(bank, _)| Some(bank) != parts.first().map(|(first, _)| first));

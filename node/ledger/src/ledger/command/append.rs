@@ -166,6 +166,15 @@ impl PreparedCommand {
         self.with_clauses([Clause::PaymentRules])
     }
 
+    /// The same append, on condition that its proposal creates the journal.
+    ///
+    /// # Errors
+    /// It is no append.
+    #[doc(hidden)]
+    pub fn only_with_creation(&self) -> Result<Self, Refusal> {
+        self.with_clauses([Clause::JustCreated])
+    }
+
     /// The same append with what the leader has read about its returns of POSTs.
     ///
     /// # Errors

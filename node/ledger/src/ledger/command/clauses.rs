@@ -91,13 +91,15 @@ pub(in crate::ledger) enum Clause<'a> {
     /// From level 5 on, the leader adds it to every amendment for unique references. The entry itself stays one that 0.4.0 can verify.
     PaymentRules,
     HeldReturn(HeldReturn),
+    /// The same proposal has created the journal. The amendment of a new production journal has it, and so never changes another one.
+    JustCreated,
 }
 
 impl<'a> Clause<'a> {
     pub(super) const fn is_condition(self) -> bool {
-        !matches!(self, Self::Repeats(_) | Self::PaymentRules | Self::HeldReturn(_))
+        !matches!(self, Self::Repeats(_) | Self::PaymentRules | Self::HeldReturn(_) | Self::JustCreated)
     }
-    fn of(condition: &'a Condition) -> Result<Self, &'static str> {
+    pub(in crate::ledger) fn of(condition: &'a Condition) -> Result<Self, &'static str> {
         let name = |text: &'a str, most: usize| {
             Some(text)
                 .filter(|text| (1..=most).contains(&text.len()))
@@ -167,6 +169,7 @@ impl<'a> Clause<'a> {
             }
             Self::Repeats(seq) => out.extend([&[6][..], &seq.to_le_bytes()].concat()),
             Self::PaymentRules => out.push(8),
+            Self::JustCreated => out.push(10),
             Self::HeldReturn(HeldReturn { entry, name, earlier_seq }) => {
                 let earlier_seq = earlier_seq.unwrap_or(0).to_le_bytes();
                 out.extend(
@@ -214,6 +217,7 @@ impl<'a> Clause<'a> {
                 name: Some(reader.array(WHAT)?).filter(|name| *name != Name::default()),
                 earlier_seq: Some(reader.u64(WHAT)?).filter(|seq| *seq > 0),
             }),
+            10 => Self::JustCreated,
             _ => return Err(INVALID),
         })
     }

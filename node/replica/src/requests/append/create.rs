@@ -1,13 +1,17 @@
 //! Creates a journal: its mapping to a group, and the journal in that group.
 //!
-//! Invariant: each step can be repeated, so a creation that was cut short is finished by the next one.
+//! Invariant: each step can be repeated, so a creation that was cut short is finished by the next one. A production journal
+//! and its amendment are one proposal.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
+use tercet_ledger::records;
 use tercet_proto::canonical::JournalSettings;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::tls::Who;
 use tercet_proto::v1;
 
 use super::not_done;
@@ -15,7 +19,7 @@ use crate::ledger::{Command, Outcome, PreparedCommand};
 use crate::raft::group::Group;
 use crate::raft::proposer::Proposed;
 use crate::replica::Replica;
-use crate::requests::level::{PLAIN_NAMES, at_level};
+use crate::requests::level::{PLAIN_NAMES, PRODUCTION, at_level};
 use crate::requests::reader::show_created;
 use crate::requests::route::{Effect, Local, route};
 use crate::requests::{Caller, Forward, refuse};
@@ -43,9 +47,11 @@ pub async fn create_journal<W: Forward>(
     let _permit = replica.admission.admit(create.len_bytes()).map_err(refuse)?;
     let zero = replica.group_zero().map_err(refuse)?;
     let (effect, hops, asked) = (Effect::Writes(0), caller.hops, &request);
-    if request.plain_names {
+    let is_production = request.accounts() == v1::AccountsRule::DeclaredForProduction;
+    let amendment = is_production.then(|| first_amendment(replica, &request)).transpose().map_err(refuse)?;
+    if let Some(needed) = is_production.then_some(PRODUCTION).or(request.plain_names.then_some(PLAIN_NAMES)) {
         let forward = |to| way.create_journal(to, hops, asked);
-        if let Some(made) = at_level(replica, &zero, hops, PLAIN_NAMES, forward).await? {
+        if let Some(made) = at_level(replica, &zero, hops, needed, forward).await? {
             return Ok(made);
         }
     }
@@ -61,7 +67,7 @@ pub async fn create_journal<W: Forward>(
         }
     };
     let group = replica.group(group).map_err(refuse)?;
-    let local = || create_here(&group, &settings.name, create.clone());
+    let local = || create_here(&group, &settings.name, create.clone(), amendment.clone());
     route(replica, &group, hops, effect, local, |to| way.create_journal(to, hops, asked)).await
 }
 
@@ -107,14 +113,59 @@ async fn map_here(zero: &Group, map: Arc<PreparedCommand>) -> Local<u32> {
     }
 }
 
-async fn create_here(group: &Group, name: &str, create: Arc<PreparedCommand>) -> Local<v1::Journal> {
+/// Seq 1 of a production journal. Like a time-out, it has the node as its author.
+fn first_amendment(
+    replica: &Replica,
+    creation: &v1::CreateJournalRequest,
+) -> Result<Arc<PreparedCommand>, Refusal> {
+    let entry = v1::Entry {
+        key: records::PRODUCTION.to_owned(),
+        kind: v1::entry::Kind::Amendment.into(),
+        business_date: creation.business_date.clone(),
+        body: Some(v1::entry::Body::Amendment(Box::new(v1::Amendment {
+            production: true,
+            ..Default::default()
+        }))),
+        ..Default::default()
+    };
+    let request =
+        v1::AppendRequest { journal: creation.name.clone(), entries: vec![entry], ..Default::default() };
+    PreparedCommand::append_by(&request, &Who::Node(replica.id()).to_string())?
+        .only_with_creation()
+        .map(Arc::new)
+}
+
+async fn create_here(
+    group: &Group,
+    name: &str,
+    create: Arc<PreparedCommand>,
+    amendment: Option<Arc<PreparedCommand>>,
+) -> Local<v1::Journal> {
     if let Err(refusal) = group.ensure_appendable(&create) {
         return Local::Refused(refusal);
     }
-    match group.propose(create).await {
-        Proposed::Done {
-            outcome: Outcome::JournalCreated { .. } | Outcome::JournalExisted { .. }, ..
-        } => show_created(group, name).map_or_else(Local::Refused, Local::Done),
-        other => not_done(other),
+    let is_production = amendment.is_some();
+    let created = match amendment {
+        None => Some(group.propose(create).await),
+        Some(amendment) => {
+            join_all(group.propose_together(group.term(), vec![create, amendment])).await.into_iter().next()
+        }
+    };
+    match created {
+        Some(Proposed::Done {
+            outcome: Outcome::JournalCreated { .. } | Outcome::JournalExisted { .. },
+            ..
+        }) => {}
+        Some(other) => return not_done(other),
+        None => return Local::NotLeader,
+    }
+    match show_created(group, name) {
+        Ok(journal) if is_production && !journal.production => {
+            let why = format!(
+                "journal {name:?} exists, and is no production journal: see `tercet journal check {name}`"
+            );
+            Local::Refused(Refusal::new(Reason::JournalExists, "production", why))
+        }
+        shown => shown.map_or_else(Local::Refused, Local::Done),
     }
 }

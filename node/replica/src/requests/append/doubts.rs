@@ -1,0 +1,156 @@
+//! The leader's check of irreversible steps in a production journal. Applying cannot make it: it has no clock, and knows no other group.
+//!
+//! Invariants: a doubt refuses the whole request before it is proposed, so it uses up no key; a repetition is never doubted; the check
+//! sees every amendment and waiver that was acknowledged before the request.
+
+use std::sync::Arc;
+
+use tercet_ledger::doubts::{Ending, Finding, Waiver, unsettled};
+use tercet_ledger::records::is_waiver_key;
+use tercet_proto::canonical::BusinessDate;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::settlement::Stage;
+
+use crate::blocking::wait_for;
+use crate::ledger::{Journal, PositionRow};
+use crate::raft::group::{Group, NoReadPoint};
+use crate::replica::Replica;
+use crate::requests::reader::journal_not_found;
+use crate::requests::route::REQUEST_TIMEOUT;
+
+/// Only a NOTE that gives a reason may have a waiver's key. Its payload is the reason as text, or a JSON object with a `reason`.
+pub(super) fn ensure_waivers_have_reasons(request: &v1::AppendRequest) -> Result<(), Refusal> {
+    let has_reason = |payload: &[u8]| match serde_json::from_slice(payload) {
+        Ok(serde_json::Value::Object(fields)) => {
+            fields.get("reason").and_then(|it| it.as_str()).is_some_and(|it| !it.trim().is_empty())
+        }
+        _ => str::from_utf8(payload).is_ok_and(|text| !text.trim().is_empty()),
+    };
+    let is_faulty = |entry: &v1::Entry| {
+        is_waiver_key(&entry.key) && !(entry.kind() == Kind::Note && has_reason(&entry.payload))
+    };
+    let Some(at) = request.entries.iter().position(is_faulty) else { return Ok(()) };
+    let why = r#"this is the key of a waiver, which is a NOTE with the payload {"reason":"..."}"#;
+    Err(Refusal::new(Reason::KindInvalid, format!("entries[{at}]"), why))
+}
+
+fn prepared_by(entry: &v1::Entry) -> Option<&v1::Settlement> {
+    match &entry.body {
+        Some(Body::Settlement(body)) if body.stage() == Stage::Prepared => Some(body),
+        _ => None,
+    }
+}
+
+/// Passes every request that neither ends nor prepares anything, and every request to another kind of journal.
+pub(super) async fn check(
+    replica: &Replica,
+    group: &Arc<Group>,
+    request: &v1::AppendRequest,
+) -> Result<(), NoReadPoint> {
+    if !request.entries.iter().any(|entry| Ending::by_entry(entry).is_some() || prepared_by(entry).is_some())
+    {
+        return Ok(());
+    }
+    // A new leader may not have applied all that its predecessor has acknowledged.
+    let applied = group.state().ledger().applied();
+    if applied.is_none_or(|(term, _)| term < group.term())
+        && replica.ensure_level(crate::level::PRODUCTION, "").is_ok()
+    {
+        group.linearizable_point(None, REQUEST_TIMEOUT).await?;
+    }
+    if !group.state().ledger().journal(&request.journal).is_some_and(Journal::is_production) {
+        return Ok(());
+    }
+    Check { replica, group, journal: &request.journal }
+        .run(&request.entries)
+        .await
+        .map_err(NoReadPoint::Refused)
+}
+
+struct Check<'a> {
+    replica: &'a Replica,
+    group: &'a Group,
+    journal: &'a str,
+}
+
+impl Check<'_> {
+    async fn run(&self, entries: &[v1::Entry]) -> Result<(), Refusal> {
+        let steps = wait_for(|| self.new_steps(entries))?;
+        // An ending is alone in its request.
+        let findings = match steps.first().map(Ending::by_entry) {
+            None => return Ok(()),
+            Some(Some(ending)) => wait_for(|| self.findings(ending))?,
+            Some(None) => self.replica.assess_prepared(self.journal, steps).await?,
+        };
+        wait_for(|| findings.iter().try_for_each(|finding| self.ensure_waived(finding)))
+    }
+
+    /// The entries that may still end or prepare something.
+    fn new_steps(&self, entries: &[v1::Entry]) -> Result<Vec<v1::Entry>, Refusal> {
+        let mut steps = Vec::new();
+        for entry in entries {
+            let ledger = self.group.state().ledger();
+            let is_due = match (Ending::by_entry(entry), prepared_by(entry)) {
+                (Some(ending), _) => {
+                    ledger.journal(self.journal).is_some_and(|journal| !journal.has_passed(ending))
+                }
+                (_, Some(body)) => ledger
+                    .settlements(self.journal, body.session)?
+                    .iter()
+                    .all(|it| it.currency != body.currency),
+                _ => false,
+            };
+            if is_due && ledger.locate_key(self.journal, &entry.key)?.is_none() {
+                steps.push(entry.clone());
+            }
+        }
+        Ok(steps)
+    }
+
+    fn findings(&self, ending: Ending) -> Result<Vec<Finding>, Refusal> {
+        let mut found = Vec::from_iter(ending.recovery_finding(&self.replica.open_recovery()?));
+        found.extend(ending.date_findings((self.replica.params.clock)() / 1_000_000));
+        if let Ending::Seal(date) = ending {
+            found.extend(self.unsettled_session(date)?.map(|session| unsettled(date, session)));
+        }
+        Ok(found)
+    }
+
+    /// A session of this date in which a participant has a position that is not FINAL.
+    fn unsettled_session(&self, date: BusinessDate) -> Result<Option<u32>, Refusal> {
+        let newest = self.group.state().ledger().journal(self.journal).map_or(0, Journal::newest_session);
+        for number in (1..=newest).rev() {
+            let ledger = self.group.state().ledger();
+            let Some(record) = ledger.session(self.journal, number)? else { continue };
+            // A late session has its number among those of the next date.
+            if record.session.round > 0 && record.session.date < date {
+                break;
+            }
+            let stages = ledger.settlements(self.journal, number)?;
+            let is_owed = |row: &PositionRow| {
+                let is_final = stages
+                    .iter()
+                    .any(|it| it.currency.as_bytes() == row.currency && it.stage() == Stage::Final);
+                !row.participant.is_empty() && row.totals.balance() != 0 && !is_final
+            };
+            if record.session.date == date && record.positions.iter().any(is_owed) {
+                return Ok(Some(number));
+            }
+        }
+        Ok(None)
+    }
+
+    fn ensure_waived(&self, finding: &Finding) -> Result<(), Refusal> {
+        let ledger = self.group.state().ledger();
+        let journal = ledger.journal(self.journal).ok_or_else(|| journal_not_found(self.journal))?;
+        let Waiver::Missing(key) = ledger.waiver(journal, finding)? else { return Ok(()) };
+        match finding.wider().map(|wider| ledger.waiver(journal, &wider)).transpose()? {
+            Some(Waiver::Booked) => Ok(()),
+            Some(Waiver::Missing(wider)) => Err(finding.refusal(&key).with("whole_recovery_key", wider)),
+            None => Err(finding.refusal(&key)),
+        }
+    }
+}
