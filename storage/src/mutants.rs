@@ -135,6 +135,7 @@ mutants! {
     FormerDirectoryCounts "former-directory-counts": "a directory that its node did not use last counts as that voter's",
     DefaulterShares "defaulter-shares": "a bank that has defaulted in another session is given a share of a loss",
     RepaidInTwoSessions "repaid-in-two-sessions": "one late payment repays the covers of two sessions",
+    NewerBalancesIgnored "newer-balances-ignored": "a start loads the base of the balances without the later checkpoints",
 }
 
 #[cfg(feature = "mutants")]

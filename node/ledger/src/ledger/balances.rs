@@ -8,10 +8,9 @@ mod before;
 mod caps;
 mod checks;
 mod log;
+mod order;
 mod snapshot;
 mod terms;
-
-use std::collections::BTreeMap;
 
 use tercet_proto::canonical::{BusinessDate, EntryView, RawPosting};
 use tercet_proto::limits::MAX_ACCOUNT_BYTES;
@@ -20,6 +19,7 @@ use tercet_proto::reason::Reason;
 use self::before::{Before, Dates, put_before, read_before};
 use self::caps::Caps;
 pub(super) use self::log::BalanceLog;
+use self::order::Order;
 use self::snapshot::Snapshots;
 pub use self::snapshot::{AvailablePage, BalanceSnapshot, SnapshotPage};
 pub use self::terms::Available;
@@ -72,7 +72,7 @@ const TAKEN: u32 = 0;
 pub(super) struct Balances {
     seed: Seed,
     table: ByteTable<Slot>,
-    order: BTreeMap<Box<[u8]>, u32>,
+    order: Order,
     /// Those that have changed since the last checkpoint began: the next one takes them.
     dirty: Vec<u32>,
     /// The number of the next checkpoint.
@@ -106,7 +106,7 @@ impl Balances {
         Self {
             seed: Seed::default(),
             table: ByteTable::default(),
-            order: BTreeMap::new(),
+            order: Order::default(),
             dirty: Vec::new(),
             checkpoint: TAKEN + 2,
             frozen: Vec::new(),
@@ -189,7 +189,7 @@ impl Balances {
     fn open(&mut self, hash: u64, key: &[u8], terms: Option<Box<Terms>>) -> usize {
         let slot = Slot { totals: Totals::default(), terms, noted: 0, checkpoint: TAKEN };
         let number = self.table.insert(hash, key, slot);
-        self.order.insert(key.into(), number_of(number));
+        self.order.insert(key, number_of(number));
         number
     }
 
@@ -215,6 +215,10 @@ impl Balances {
     /// Account and currency of a balance.
     pub(super) fn name(&self, balance: u32) -> (&str, &str) {
         split(self.table.key(balance as usize)).unwrap_or_default()
+    }
+
+    pub(super) fn totals(&self, balance: u32) -> Totals {
+        self.table.value(balance as usize).totals
     }
 
     /// What restricts a balance. None: nothing.
@@ -414,10 +418,10 @@ impl Balances {
             (None, None) => Vec::new(),
         };
         // Excluding the start is right in all three cases: the cursor was already shown, and the other two are not keys.
-        let range = (std::ops::Bound::Excluded(from.as_slice()), std::ops::Bound::Unbounded);
-        let all = self.order.range::<[u8], _>(range);
-        let balances = all
-            .filter_map(|(key, number)| Some((split(key)?, *number)))
+        let balances = self
+            .order
+            .after(&from)
+            .filter_map(|number| Some((split(self.key(number))?, number)))
             .take_while(|((name, _), _)| account.is_none_or(|account| account == *name));
         let mut page = BalancePage::default();
         let mut last = None;
@@ -485,7 +489,7 @@ impl Balances {
 
     /// All balances, sorted by account, then currency, with their keys as stored.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], Totals)> {
-        self.order.iter().map(|(key, number)| (key.as_ref(), self.table.value(*number as usize).totals))
+        self.order.after(&[]).map(|number| (self.key(number), self.totals(number)))
     }
 }
 

@@ -96,7 +96,10 @@ pub(super) struct GrowingFilter {
 
 impl GrowingFilter {
     pub(super) fn new(expected_keys: usize) -> Self {
-        let capacity = expected_keys.max(FIRST_KEYS);
+        Self::with_capacity(expected_keys.max(FIRST_KEYS))
+    }
+
+    pub(super) fn with_capacity(capacity: usize) -> Self {
         Self { parts: vec![Filter::new(capacity, GROWING_BITS_PER_KEY)], keys: 0, capacity }
     }
 

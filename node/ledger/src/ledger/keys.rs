@@ -436,7 +436,11 @@ impl Keys {
     /// Confirms the keys that were inserted since `mark`.
     pub(super) fn keep(&mut self, mark: usize) {
         if self.stage == Stage::Runs {
-            let first = || InIndex { runs: Runs::default(), filter: GrowingFilter::new(0) };
+            // With tables the filter goes at the first checkpoint, and a node may have a thousand groups.
+            let is_brief = self.writes_tables();
+            let filter =
+                || if is_brief { GrowingFilter::with_capacity(1 << 14) } else { GrowingFilter::new(0) };
+            let first = || InIndex { runs: Runs::default(), filter: filter() };
             let filter = &mut self.in_index.get_or_insert_with(first).filter;
             self.hot.hashes_from(mark).for_each(|hash| filter.insert(hash));
         }

@@ -1,5 +1,5 @@
-//! An append-only hash table from byte strings to values. The strings are in one arena, so an insertion needs no allocation of its
-//! own, and dropping a table of any size frees three blocks.
+//! An append-only hash table from byte strings to values. The strings are in arenas, so an insertion needs no allocation of its own.
+//! No insertion pays for the table's size: items lie in segments that never move, and larger slots are prepared in small steps.
 //!
 //! Invariants: every item has one slot; slots are probed linearly and hold item numbers; items keep the order of their insertion,
 //! and only the newest can be removed ([`ByteTable::truncate`]): with linear probing, clearing the newest item's slot restores the
@@ -8,9 +8,13 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::hint::black_box;
 
-/// The number of slots is doubled when more than 5/8 are taken.
-const LOAD_NUMERATOR: usize = 5;
-const LOAD_DENOMINATOR: usize = 8;
+/// Twice as many slots are prepared when more than 9/16 are taken. They are ready before 3/4 are.
+const LOAD_NUMERATOR: usize = 9;
+const LOAD_DENOMINATOR: usize = 16;
+/// Meanwhile each insertion clears so many of the new slots, or places so many items in them.
+const CLEARED_AT_ONCE: usize = 64;
+const PLACED_AT_ONCE: usize = 8;
+const SEGMENT_ITEMS: usize = 4_096;
 const MIN_SLOTS: usize = 64;
 
 /// The half of a slot that holds an item's number + 1.
@@ -35,56 +39,78 @@ impl Seed {
 #[derive(Debug, Clone)]
 struct Item<V> {
     hash: u64,
-    start: usize,
+    start: u32,
     len: u16,
     value: V,
+}
+
+/// Up to [`SEGMENT_ITEMS`] consecutive items with their keys.
+#[derive(Debug, Clone)]
+struct Segment<V> {
+    arena: Vec<u8>,
+    items: Vec<Item<V>>,
 }
 
 /// The hash table; see the module's description.
 #[derive(Debug, Clone)]
 pub(super) struct ByteTable<V> {
-    arena: Vec<u8>,
-    items: Vec<Item<V>>,
+    segments: Vec<Segment<V>>,
+    len: usize,
     /// A slot holds the upper half of the item's hash, so that most of a search stays in this array, and the item's number + 1; 0
     /// is free. The number of slots is 0 or a power of two. The lower half of a hash selects the first slot.
     slots: Vec<u64>,
+    /// The slots that are being prepared, and how many of the first items are placed in them.
+    next_slots: Vec<u64>,
+    next_len: usize,
 }
 
 impl<V> Default for ByteTable<V> {
     fn default() -> Self {
-        Self { arena: Vec::new(), items: Vec::new(), slots: Vec::new() }
+        Self { segments: Vec::new(), len: 0, slots: Vec::new(), next_slots: Vec::new(), next_len: 0 }
     }
 }
 
+/// The first slot to probe.
+#[expect(clippy::cast_possible_truncation, reason = "masked to the count of slots right away")]
+const fn home(slots: &[u64], hash: u64) -> usize {
+    hash as usize & (slots.len() - 1)
+}
+
+/// The first slot for this hash that has this item, or for None that is free.
+#[inline]
+fn slot_with(slots: &mut [u64], hash: u64, number: Option<usize>) -> &mut u64 {
+    let mut at = home(slots, hash);
+    while number_in(slots[at]) != number {
+        at = (at + 1) & (slots.len() - 1);
+    }
+    &mut slots[at]
+}
+
+#[inline]
+fn place(slots: &mut [u64], hash: u64, number: usize) {
+    *slot_with(slots, hash, None) = hash & !NUMBER_MASK | (number as u64 + 1) & NUMBER_MASK;
+}
+
 impl<V> ByteTable<V> {
-    /// An empty table with room for half as many items again as `other` has. With just as many, one more would make it copy them all.
+    /// An empty table with as many slots as `other` has.
     pub(super) fn with_room_like(other: &Self) -> Self {
-        Self {
-            arena: Vec::with_capacity(other.arena.len() * 3 / 2),
-            items: Vec::with_capacity(other.items.len() * 3 / 2),
-            slots: vec![0; other.slots.len()],
-        }
+        Self { slots: vec![0; other.slots.len()], ..Self::default() }
     }
 
     /// The number of items.
-    pub(super) fn len(&self) -> usize {
-        self.items.len()
+    pub(super) const fn len(&self) -> usize {
+        self.len
     }
 
-    fn key_of(&self, item: &Item<V>) -> &[u8] {
-        &self.arena[item.start..item.start + usize::from(item.len)]
-    }
-
-    /// The first slot to probe.
-    #[expect(clippy::cast_possible_truncation, reason = "masked to the count of slots right away")]
-    fn home(&self, hash: u64) -> usize {
-        hash as usize & (self.slots.len() - 1)
+    #[inline]
+    fn item(&self, number: usize) -> &Item<V> {
+        &self.segments[number / SEGMENT_ITEMS].items[number % SEGMENT_ITEMS]
     }
 
     /// Reads the slot where a search for this hash begins, so that the processor's cache has it.
     pub(super) fn prefetch(&self, hash: u64) {
         if !self.slots.is_empty() {
-            black_box(self.slots[self.home(hash)]);
+            black_box(self.slots[home(&self.slots, hash)]);
         }
     }
 
@@ -92,13 +118,13 @@ impl<V> ByteTable<V> {
     /// search waits for memory three times. Here all searches take each step together.
     pub(super) fn prefetch_items(&self, hashes: &[u64]) {
         hashes.iter().for_each(|hash| self.prefetch(*hash));
-        let mut items = Vec::with_capacity(hashes.len());
-        items.extend(hashes.iter().filter_map(|hash| self.search(*hash, |_| true)).map(|at| &self.items[at]));
-        for item in &items {
-            black_box(item.hash);
+        let mut numbers = Vec::with_capacity(hashes.len());
+        numbers.extend(hashes.iter().filter_map(|hash| self.search(*hash, |_| true)));
+        for number in &numbers {
+            black_box(self.item(*number).hash);
         }
-        for item in &items {
-            black_box(self.arena.get(item.start).copied());
+        for number in &numbers {
+            black_box(self.key(*number).first().copied());
         }
     }
 
@@ -110,20 +136,22 @@ impl<V> ByteTable<V> {
     /// The number of the item with this hash of whose key and value `is_it` holds.
     #[inline]
     pub(super) fn find_by(&self, hash: u64, is_it: impl Fn(&[u8], &V) -> bool) -> Option<usize> {
-        self.search(hash, |item| item.hash == hash && is_it(self.key_of(item), &item.value))
+        self.search(hash, |number| {
+            self.item(number).hash == hash && is_it(self.key(number), self.value(number))
+        })
     }
 
     /// The number of the first wanted item among those whose slots fit this hash.
     #[inline]
-    fn search(&self, hash: u64, is_wanted: impl Fn(&Item<V>) -> bool) -> Option<usize> {
+    fn search(&self, hash: u64, is_wanted: impl Fn(usize) -> bool) -> Option<usize> {
         if self.slots.is_empty() {
             return None;
         }
-        let mut at = self.home(hash);
+        let mut at = home(&self.slots, hash);
         loop {
             let slot = self.slots[at];
             let number = number_in(slot)?;
-            if (slot ^ hash) & !NUMBER_MASK == 0 && is_wanted(&self.items[number]) {
+            if (slot ^ hash) & !NUMBER_MASK == 0 && is_wanted(number) {
                 return Some(number);
             }
             at = (at + 1) & (self.slots.len() - 1);
@@ -132,67 +160,82 @@ impl<V> ByteTable<V> {
 
     /// The value of an item.
     pub(super) fn value(&self, number: usize) -> &V {
-        &self.items[number].value
+        &self.item(number).value
     }
 
     /// Mutable access to the value of an item.
     pub(super) fn value_mut(&mut self, number: usize) -> &mut V {
-        &mut self.items[number].value
+        &mut self.segments[number / SEGMENT_ITEMS].items[number % SEGMENT_ITEMS].value
     }
 
     /// The key of an item.
     pub(super) fn key(&self, number: usize) -> &[u8] {
-        self.key_of(&self.items[number])
+        let item = self.item(number);
+        &self.segments[number / SEGMENT_ITEMS].arena[item.start as usize..][..usize::from(item.len)]
     }
 
     /// Adds an item, which must not exist yet, and returns its number. Keys are shorter than 64 KiB, and memory runs out long
     /// before 2^32 items.
     pub(super) fn insert(&mut self, hash: u64, key: &[u8], value: V) -> usize {
         debug_assert!(self.find(hash, key).is_none(), "inserted twice");
-        if (self.items.len() + 1) * LOAD_DENOMINATOR > self.slots.len() * LOAD_NUMERATOR {
-            self.grow();
+        let number = self.len;
+        if (number + 1) * LOAD_DENOMINATOR > self.slots.len() * LOAD_NUMERATOR {
+            self.grow_a_step();
         }
-        let number = self.items.len();
         assert!((number as u64) < NUMBER_MASK, "item {number} has no place in a slot");
-        self.place(hash, number);
-        let Ok(len) = u16::try_from(key.len()) else { unreachable!("a key of {} bytes", key.len()) };
-        self.items.push(Item { hash, start: self.arena.len(), len, value });
-        self.arena.extend_from_slice(key);
+        place(&mut self.slots, hash, number);
+        if number / SEGMENT_ITEMS == self.segments.len() {
+            let (bytes, items) =
+                self.segments.last().map_or((0, 0), |full| (full.arena.len() * 9 / 8, SEGMENT_ITEMS));
+            self.segments
+                .push(Segment { arena: Vec::with_capacity(bytes), items: Vec::with_capacity(items) });
+        }
+        let Segment { arena, items } = &mut self.segments[number / SEGMENT_ITEMS];
+        let (Ok(start), Ok(len)) = (u32::try_from(arena.len()), u16::try_from(key.len())) else {
+            unreachable!("a key of {} bytes", key.len())
+        };
+        items.push(Item { hash, start, len, value });
+        arena.extend_from_slice(key);
+        self.len += 1;
         number
     }
 
-    fn place(&mut self, hash: u64, number: usize) {
-        let mut at = self.home(hash);
-        while self.slots[at] != 0 {
-            at = (at + 1) & (self.slots.len() - 1);
+    fn grow_a_step(&mut self) {
+        let uncleared = (self.slots.len() * 2).max(MIN_SLOTS) - self.next_slots.len();
+        self.next_slots.reserve_exact(uncleared);
+        self.next_slots.extend(std::iter::repeat_n(0, uncleared.min(CLEARED_AT_ONCE)));
+        if uncleared > CLEARED_AT_ONCE {
+            return;
         }
-        self.slots[at] = hash & !NUMBER_MASK | (number as u64 + 1) & NUMBER_MASK;
-    }
-
-    fn grow(&mut self) {
-        self.slots = vec![0; (self.slots.len() * 2).max(MIN_SLOTS)];
-        for number in 0..self.items.len() {
-            self.place(self.items[number].hash, number);
+        for number in (self.next_len..self.len).take(PLACED_AT_ONCE) {
+            let hash = self.item(number).hash;
+            place(&mut self.next_slots, hash, number);
+            self.next_len += 1;
+        }
+        if self.next_len == self.len {
+            self.slots = std::mem::take(&mut self.next_slots);
+            self.next_len = 0;
         }
     }
 
     /// Removes all items after the first `len`.
     pub(super) fn truncate(&mut self, len: usize) {
-        while self.items.len() > len {
-            let number = self.items.len() - 1;
-            let mut at = self.home(self.items[number].hash);
-            while number_in(self.slots[at]) != Some(number) {
-                at = (at + 1) & (self.slots.len() - 1);
+        while self.len > len {
+            self.len -= 1;
+            let segment = &mut self.segments[self.len / SEGMENT_ITEMS];
+            let Some(item) = segment.items.pop() else { unreachable!("item {} is missing", self.len) };
+            segment.arena.truncate(item.start as usize);
+            *slot_with(&mut self.slots, item.hash, Some(self.len)) = 0;
+            if self.next_len > self.len {
+                self.next_len = self.len;
+                *slot_with(&mut self.next_slots, item.hash, Some(self.len)) = 0;
             }
-            self.slots[at] = 0;
-            self.arena.truncate(self.items[number].start);
-            self.items.pop();
         }
     }
 
     /// The hashes of the items from number `from` on.
     pub(super) fn hashes_from(&self, from: usize) -> impl ExactSizeIterator<Item = u64> + '_ {
-        self.items[from..].iter().map(|item| item.hash)
+        (from..self.len).map(|number| self.item(number).hash)
     }
 
     /// The numbers of all items, in the order of their keys.
@@ -222,12 +265,12 @@ impl<V> ByteTable<V> {
 
     /// All items in the order of their insertion.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &V)> {
-        self.items.iter().map(|item| (self.key_of(item), &item.value))
+        (0..self.len).map(|number| (self.key(number), self.value(number)))
     }
 }
 
 /// The first eight bytes as a number that sorts like them. Missing ones count as zeros.
-fn first_word(bytes: &[u8]) -> u64 {
+pub(super) fn first_word(bytes: &[u8]) -> u64 {
     let short = || std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0));
     u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(short))
 }
@@ -248,6 +291,29 @@ mod tests {
     /// A deliberately poor hash, which causes many collisions.
     fn hash(key: &[u8]) -> u64 {
         key.iter().map(|byte| u64::from(*byte) % 7).sum()
+    }
+
+    #[test]
+    fn no_insertion_moves_a_full_segment_or_places_many_items() {
+        let seed = Seed::default();
+        let mut table = ByteTable::default();
+        let mut first_item = None;
+        for number in 0..5 * SEGMENT_ITEMS {
+            let key = number.to_le_bytes();
+            let hash = seed.hash(&key, &[]);
+            let (slots, placed) = (table.slots.len(), table.next_len);
+            // A refused request may come at any stage of the growth.
+            table.insert(hash, &key, 0);
+            table.truncate(number);
+            table.insert(hash, &key, number);
+            assert!(table.slots.len() == slots || number - placed <= 2 * PLACED_AT_ONCE, "item {number}");
+            assert!(4 * table.len() < 3 * table.slots.len(), "item {number}");
+            let address = std::ptr::from_ref(table.item(0));
+            assert!(number < SEGMENT_ITEMS || *first_item.get_or_insert(address) == address);
+        }
+        for (number, (key, value)) in table.iter().enumerate() {
+            assert_eq!((table.find(seed.hash(key, &[]), key), *value), (Some(number), number));
+        }
     }
 
     proptest! {

@@ -19,8 +19,10 @@
 use std::ops::Range;
 
 use tercet_proto::canonical::{CanonicalError, Reader};
+use tercet_storage::mutants::Mutant;
 
 use super::super::store::{self, IndexFault, LedgerError, TAG_BALANCE, TAG_BALANCE_LOG};
+use super::order::Order;
 use super::terms::{Terms, Totals};
 use super::{Balances, number_of};
 
@@ -165,7 +167,9 @@ impl BalanceLog {
             }
             let mut is_loaded = vec![false; balances.len()];
             let base = (0..self.base_chunks).map(|chunk| key_of(self.current ^ 1, chunk));
-            for key in base.chain((0..self.current_chunks).map(|chunk| key_of(self.current, chunk))) {
+            let current_chunks =
+                if Mutant::NewerBalancesIgnored.is_planted() { 0 } else { self.current_chunks };
+            for key in base.chain((0..current_chunks).map(|chunk| key_of(self.current, chunk))) {
                 for (number, totals) in store::read_all(&get(&key)?.ok_or(CORRUPT)?, "balance", read_chunk)? {
                     *is_loaded.get_mut(number as usize).ok_or(CORRUPT)? = true;
                     balances.table.value_mut(number as usize).totals = totals;
@@ -180,8 +184,7 @@ impl BalanceLog {
         } else {
             self.single_rows = number_of(balances.len());
         }
-        let in_order = balances.table.order().into_iter().map(number_of);
-        balances.order = in_order.map(|number| (balances.key(number).into(), number)).collect();
+        balances.order = Order::new(balances.table.iter().map(|(key, _)| key).zip(0..));
         Ok(())
     }
 }

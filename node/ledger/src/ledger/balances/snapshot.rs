@@ -5,7 +5,6 @@
 //! one alone is never given up.
 
 use std::collections::HashMap;
-use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tercet_proto::canonical::BusinessDate;
@@ -84,9 +83,10 @@ impl Balances {
     ) -> Option<AvailablePage> {
         let listing = &mut *lock(&snapshot.0);
         let saved = listing.saved.as_mut()?;
-        let mut rest = self.order.range::<[u8], _>((Bound::Excluded(&*listing.passed), Bound::Unbounded));
+        let mut rest = self.order.after(&listing.passed);
         let (mut rows, mut last) = (Vec::new(), None);
-        for (key, &number) in rest.by_ref().take(looked_at) {
+        for number in rest.by_ref().take(looked_at) {
+            let key = self.key(number);
             last = Some(key);
             if (number as usize) < listing.count {
                 let now = || self.state(number, (u64::MAX, listing.date), listing.open);
@@ -96,7 +96,7 @@ impl Balances {
         }
         let is_last = rest.next().is_none();
         if let Some(last) = last {
-            listing.passed = last.clone();
+            listing.passed = last.into();
         }
         Some(AvailablePage { rows, is_last })
     }
