@@ -18,6 +18,7 @@
 //! | `clearing` | applies entries of level 2: `settlements`, `seals`, and amendments of the `options` |
 //! | `conditions`, `references`, `by_account` | the rules of level 4: conditions on an append, unique references, FINAL by account |
 //! | `production` | the rules of a production journal that need its state |
+//! | `openings` | the opening balances of the newest date, until a day file has them |
 //! | `fates` | how holds have ended |
 //! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
@@ -67,6 +68,7 @@ mod lookalikes;
 mod marks;
 mod names;
 mod odd_names;
+mod openings;
 mod operations;
 mod options;
 mod outlook;
@@ -130,6 +132,8 @@ pub use marks::IndexedEntries;
 pub use marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
 pub use names::{Name, NameKind, names_of};
 pub use operations::{Operation, Operations, Preference};
+#[doc(hidden)]
+pub use outlook::Opening;
 pub use policies::{Policies, Ruling};
 pub use rebirth::Rebirth;
 pub use regime::{Degraded, RegimeState, budget_spent, budget_too_small};

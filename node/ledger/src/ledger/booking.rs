@@ -22,6 +22,7 @@ use super::days::{Booking, Counts, DayChange};
 use super::fates::{Fate, VoidDetails};
 use super::holds::Hold;
 use super::journal::Journal;
+use super::openings::SinceCutoff;
 use super::reversals::{Undone, reverse};
 use crate::placement::Cost;
 
@@ -353,7 +354,7 @@ impl Journal {
     }
 
     /// The balances of an account that there are, with their currencies.
-    fn balances_of<'a>(&'a self, account: &'a str) -> impl Iterator<Item = (u32, [u8; 3])> + 'a {
+    pub(super) fn balances_of<'a>(&'a self, account: &'a str) -> impl Iterator<Item = (u32, [u8; 3])> + 'a {
         let currencies = self.currencies().iter().map(|currency| currency.code);
         currencies.filter_map(|currency| Some((self.balances.find(account, currency)?, currency)))
     }
@@ -460,6 +461,12 @@ impl Journal {
         for (line, position) in effects.posted.iter().zip(&effects.positions) {
             self.balances.keep_net(position.booking.session, line);
         }
+        if let Some(since) = &mut self.since_cutoff {
+            for (line, position) in effects.posted.iter().zip(&effects.positions) {
+                since.add(line, position.booking.is_late, log_index);
+            }
+            effects.settled.iter().for_each(|line| since.add(line, false, log_index));
+        }
         for (hold, fate) in effects.fates {
             self.fates.set(hold, fate);
         }
@@ -471,6 +478,9 @@ impl Journal {
             let names = self.names();
             self.days.change(change, log_index, &names);
             self.renew_caps();
+            if matches!(change, DayChange::Cut { .. }) && self.days.has_sessions() {
+                self.since_cutoff = Some(SinceCutoff::new(log_index));
+            }
         }
     }
 

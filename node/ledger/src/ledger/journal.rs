@@ -24,6 +24,7 @@ use super::holds::Holds;
 use super::kept::{Kept, Stored};
 use super::keys::Keys;
 use super::marks::{MarkReader, Marks};
+use super::openings::SinceCutoff;
 use super::options::{Options, Since};
 use super::reversals::Undone;
 use super::seals::Seal;
@@ -61,6 +62,8 @@ pub struct Journal {
     pub(super) holds: Holds,
     pub(super) hold_rows: HoldRows,
     pub(super) balance_log: BalanceLog,
+    /// None: it has no sessions, or this node has applied no cut-off since its start.
+    pub(super) since_cutoff: Option<SinceCutoff>,
     /// The newest session as of the last checkpoint. No later one has a row in the index.
     pub(super) stored_session: u32,
     /// What has been undone of entries, by their sequence numbers.
@@ -93,6 +96,7 @@ impl Journal {
             holds: Holds::default(),
             hold_rows: HoldRows::default(),
             balance_log: BalanceLog::default(),
+            since_cutoff: None,
             stored_session: 0,
             reversals: Kept::default(),
             settlements: Kept::default(),

@@ -1,8 +1,10 @@
-//! What alarms ask of a journal: how full its caps are, and when its sessions and dates have ended.
+//! What alarms and statements ask of a journal: how full its caps are, when its sessions and dates have ended, and how its date began.
 //!
 //! Invariants: nothing is changed; a call looks at a bounded number of balances, or at one mark, since applying entries waits meanwhile.
 
 use std::ops::Range;
+
+use tercet_proto::canonical::BusinessDate;
 
 use super::Ledger;
 use super::days::Booking;
@@ -21,6 +23,8 @@ impl Journal {
     #[doc(hidden)]
     #[must_use]
     pub fn fullest_cap(&self, balances: Range<usize>) -> Option<i128> {
+        // Only declared accounts have caps.
+        self.accounts.after(None).next()?;
         let numbers = (balances.start..balances.end.min(self.balances.len())).flat_map(u32::try_from);
         numbers.filter_map(|number| self.balances.cap_used(number, self.days.date())).max()
     }
@@ -48,5 +52,37 @@ impl Ledger {
             let booking = mark.booking_of(u32::try_from(seq - mark.first_seq).unwrap_or(u32::MAX));
             (booking, booking.is_late, mark.recorded_at_us)
         }))
+    }
+}
+
+/// How a business date begins for one account.
+#[derive(Debug)]
+pub struct Opening {
+    /// The date has no entry before this one.
+    pub first_seq: u64,
+    /// Credits less debits, by currency.
+    pub balances: Vec<([u8; 3], i128)>,
+}
+
+#[doc(hidden)]
+impl Ledger {
+    /// The opening of a date as of the log index `shown`. None: it is not the newest date, or the opening is not known.
+    pub fn opening(
+        &self,
+        name: &str,
+        account: &str,
+        date: BusinessDate,
+        shown: u64,
+    ) -> Result<Option<Opening>, LedgerError> {
+        let Some(journal) = self.journal(name).filter(|journal| journal.business_date() == date) else {
+            return Ok(None);
+        };
+        let since = journal.since_cutoff.as_ref().filter(|since| since.changed_index <= shown);
+        let Some((since, (cut_index, _))) = since.zip(journal.days.last_cut()) else { return Ok(None) };
+        let balances = journal.balances_of(account).map(|(balance, currency)| {
+            (currency, journal.balances.totals(balance).balance() - since.net(balance as usize))
+        });
+        let first_seq = self.head_at(name, cut_index.saturating_sub(1))?.map_or(0, |head| head.seq) + 1;
+        Ok(Some(Opening { first_seq, balances: balances.collect() }))
     }
 }

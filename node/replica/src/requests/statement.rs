@@ -151,10 +151,29 @@ fn read_holds(reader: &Reader<'_>, lines: &mut [v1::StatementLine]) -> Result<()
 }
 
 impl Statement {
-    /// Takes the balances of the last frozen date before the period.
+    /// Takes the balances of the last frozen date before the period, unless the ledger spares it the dates in between.
     fn open(&mut self, before: Option<Day>) -> Result<(), Refusal> {
-        let (Some(Day::Frozen(day)), source) = (before, &self.scan.source) else { return Ok(()) };
-        let rows = source.days.read(&source.journal, &day, |file| file.rows_of(&self.blank.account))?;
+        let (source, account) = (&self.scan.source, &self.blank.account);
+        let known = match self.first.filter(|_| self.scan.date() != self.first) {
+            Some(date) => {
+                source.group.state().ledger().opening(&source.journal, account, date, source.dates.shown)?
+            }
+            None => None,
+        };
+        let rows = match (known.zip(self.first), before) {
+            (Some((known, date)), _) => {
+                self.scan.resume(date, known.first_seq, u64::MAX);
+                known
+                    .balances
+                    .into_iter()
+                    .map(|(currency, opening)| DayRow { currency, opening, ..self.blank.clone() })
+                    .collect()
+            }
+            (None, Some(Day::Frozen(day))) => {
+                source.days.read(&source.journal, &day, |file| file.rows_of(account))?
+            }
+            _ => Vec::new(),
+        };
         let wanted = rows
             .into_iter()
             .filter(|row| self.request.currency.is_empty() || row.currency == self.blank.currency);
