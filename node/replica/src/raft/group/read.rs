@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use openraft::ReadPolicy;
 use openraft::errors::RaftError;
+use openraft::{LinearizerOption, ReadPolicy};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_storage::LogError;
@@ -72,8 +72,14 @@ impl Group {
         self.ensure_undisputed().map_err(NoReadPoint::Refused)?;
         // The caller gives up after the same time, and would then report that there is no leader.
         let placed_by = Instant::now() + timeout - timeout / 10;
-        let confirmed = tokio::time::timeout(timeout, self.raft.get_read_linearizer(ReadPolicy::ReadIndex));
-        let linearizer = match confirmed.await {
+        // By default it waits for one lease. On a slow line that is too short: its heartbeat waits behind the one in flight.
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeout);
+        let confirmed = tokio::select! {
+            biased;
+            confirmed = tokio::time::timeout(timeout, self.raft.get_read_linearizer(option)) => confirmed,
+            () = self.until_leaderless() => return Err(NoReadPoint::NotLeader(None)),
+        };
+        let linearizer = match confirmed {
             Ok(Ok(linearizer)) => linearizer,
             Ok(Err(error)) => return Err(self.no_read_point(&error)),
             Err(_) => return Err(NoReadPoint::NotLeader(None)),
@@ -108,6 +114,16 @@ impl Group {
         };
         assert!(point.of(class) >= owed, "a read that owes class {class} through {owed} shows {point:?}");
         Ok(point)
+    }
+
+    /// Ends when the majority has been silent for so long that a caller should ask another node.
+    async fn until_leaderless(&self) {
+        loop {
+            tokio::time::sleep(REACHABLE_LOOK).await;
+            if self.is_leaderless() {
+                return;
+            }
+        }
     }
 
     /// The read of [`Mutant::OldAnswersConfirm`].
