@@ -68,8 +68,13 @@ fn look_after(replica: &Replica, group: &Group, seals_seen: &mut u64) {
             .journals(None)
             .filter_map(|journal| Some((journal.name().clone(), journal.last_sealed()?)));
         let sealed: Vec<_> = sealed.collect();
+        let era = (ledger.reborn_at(), ledger.epoch());
         drop(ledger);
-        sealed.iter().for_each(|(journal, date)| replica.days.want(group.id(), journal, *date));
+        for (journal, date) in sealed {
+            if !replica.days.calendar(&journal, |calendar| calendar.is_compared_through(date, era)) {
+                replica.days.want(group.id(), &journal, date);
+            }
+        }
     }
 }
 

@@ -111,6 +111,12 @@ impl Calendar {
         }
     }
 
+    /// Whether all dates through this one are known to agree with their seals.
+    pub(super) fn is_compared_through(&self, date: BusinessDate, era: Era) -> bool {
+        let last = self.compared.checked_sub(1).and_then(|at| self.days.get(at));
+        self.epoch == era && last.is_some_and(|day| day.record.date >= date)
+    }
+
     /// Forgets a date, whose file is of no use, and those after it.
     pub(super) fn distrust(&mut self, date: BusinessDate) {
         self.days.retain(|day| day.record.date < date);
