@@ -70,7 +70,11 @@ pub(super) fn currency_code(text: &[u8]) -> Option<[u8; CURRENCY_CODE_BYTES]> {
 pub(super) fn is_reference(tag: u8, text: &str) -> bool {
     match tag {
         TAG_UETR => is_uuid_v4(text),
-        1..TAG_UETR => !text.is_empty() && text.chars().count() <= MAX_REFERENCE_CHARS && is_printable(text),
+        1..TAG_UETR => {
+            !text.is_empty()
+                && (text.len() <= MAX_REFERENCE_CHARS || text.chars().count() <= MAX_REFERENCE_CHARS)
+                && is_printable(text)
+        }
         _ => false,
     }
 }
@@ -83,13 +87,16 @@ pub(super) fn put_short_text(out: &mut Vec<u8>, text: &str) {
 
 /// `xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx`, lower-case, y one of 8, 9, a, b.
 fn is_uuid_v4(text: &str) -> bool {
-    text.len() == UETR_BYTES
-        && text.bytes().enumerate().all(|(at, byte)| match at {
-            8 | 13 | 18 | 23 => byte == b'-',
-            14 => byte == b'4',
-            19 => matches!(byte, b'8' | b'9' | b'a' | b'b'),
-            _ => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
-        })
+    let Ok(bytes) = <&[u8; UETR_BYTES]>::try_from(text.as_bytes()) else { return false };
+    // Random digits defeat the prediction of branches, so they are counted without any.
+    let digits: u8 = bytes
+        .iter()
+        .map(|byte| u8::from(byte.wrapping_sub(b'0') < 10) | u8::from(byte.wrapping_sub(b'a') < 6))
+        .sum();
+    digits == 32
+        && [8, 13, 18, 23].map(|at| bytes[at]) == *b"----"
+        && bytes[14] == b'4'
+        && matches!(bytes[19], b'8' | b'9' | b'a' | b'b')
 }
 
 #[cfg(test)]
