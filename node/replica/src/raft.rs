@@ -29,3 +29,4 @@ pub use codec::vote_after_loss;
 /// also return their error, and other modules log why a group has failed. A filter that names openraft turns them on again.
 #[doc(hidden)]
 pub const QUIET_MODULES: [&str; 2] = ["openraft::raft=off", "openraft::core::heartbeat=off"];
+mod workload;

@@ -8509,6 +8509,9 @@ pub struct PeerProbeResponse {
     /// Some of the journals that callers have searched at this node lately. The other voters index them, too. Level 4.
     #[prost(string, repeated, tag = "3")]
     pub searched_journals: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether applying has lately taken much of this node's time. A leader that is late among busy followers keeps leading.
+    #[prost(bool, tag = "4")]
+    pub busy: bool,
 }
 /// What a node has measured of its line to another.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -37,6 +37,7 @@ use super::snapshot::{
     Snapshot, SnapshotData, SnapshotMeta, decode_stored_membership, encode_stored_membership,
 };
 use super::types::{Applied, Entry, LogId, Proposal, StoredMembership, TypeConfig, log_id, term_of};
+use super::workload::Workload;
 use crate::blocking::wait_for;
 use crate::keys::SledKeys;
 use crate::ledger::{Checkpoint, CheckpointTurn, Journal, Ledger, LedgerError, PreparedCommand};
@@ -68,6 +69,7 @@ pub struct GroupState {
     /// Called with the ledger after each applied proposal, before any client gets its answer.
     on_applied: OnceLock<OnApplied>,
     service: Service,
+    workload: parking_lot::Mutex<Workload>,
 }
 
 /// The ledger's lock is usually free before that. Moving the other tasks of a thread costs more than such a wait.
@@ -159,6 +161,7 @@ impl GroupState {
             current: Mutex::new(None),
             on_applied: OnceLock::new(),
             service: Service::default(),
+            workload: parking_lot::Mutex::default(),
         }))
     }
 
@@ -193,6 +196,11 @@ impl GroupState {
 
     fn membership(&self) -> MutexGuard<'_, StoredMembership> {
         self.membership.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether applying has lately taken much of this node's time.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.workload.lock().is_busy(Instant::now())
     }
 
     /// Subscribes to the applied index.
@@ -510,7 +518,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if let EntryPayload::Normal(Proposal(proposal)) = &entry.payload {
                 bytes += proposal.len() as u64;
             }
+            let began = Instant::now();
             let applied = apply_time::counted(|| self.state.apply_entry(&entry.log_id, entry.payload))?;
+            self.state.workload.lock().note(began, Instant::now());
             self.state.applied.send_replace(entry.log_id.index);
             if let Some(responder) = responder {
                 responder.send(applied);

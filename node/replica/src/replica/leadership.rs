@@ -129,7 +129,8 @@ impl Keeper {
         let own = replica.id();
         let mut candidates = self.candidates(group);
         let mut verdict = replica.probes.verdict(own, &candidates.iter().map(|one| one.node_id).collect());
-        if replica.timeout_burst.lock().excuses(Instant::now()) {
+        // A leader has more work than its followers, so under load its probes are late first. One that is starved leaves them idle.
+        if replica.probes.are_peers_busy() || replica.timeout_burst.lock().excuses(Instant::now()) {
             verdict.slow.remove(&own);
         }
         self.report_slow(group, &verdict.slow);

@@ -30,6 +30,8 @@ const REPORT_LASTS: Duration = Duration::from_secs(3);
 struct Known {
     window: Window,
     report: Option<(Instant, Report)>,
+    /// Whether it was busy applying when it sent that report.
+    is_busy: bool,
     /// When the first of the probes was sent that have had no answer since.
     silent_since: Option<Instant>,
 }
@@ -52,6 +54,15 @@ impl Probes {
         });
         let own_report = known.iter().map(|(node, known)| (*node, known.window.late())).collect();
         judge(voters, &current.chain([(own, own_report)]).collect())
+    }
+
+    /// Whether at least half of the voters that answer are busy applying.
+    pub(super) fn are_peers_busy(&self) -> bool {
+        let known = self.lock();
+        let current = known
+            .values()
+            .filter(|known| known.report.as_ref().is_some_and(|(at, _)| at.elapsed() < REPORT_LASTS));
+        2 * current.clone().filter(|known| known.is_busy).count() >= current.count().max(1)
     }
 
     /// Whether one other node reaches another, by its last report. True unless it is known not to.
@@ -84,9 +95,10 @@ impl Replica {
 pub fn answer(replica: &Replica) -> v1::PeerProbeResponse {
     let has_index = replica.topology.level() >= crate::level::SEARCH_INDEX;
     let searched_journals = if has_index { replica.search.some_searched_here() } else { Vec::new() };
+    let busy = replica.groups.running().iter().any(|group| group.state().is_busy());
     let known = replica.probes.lock();
     let lines = known.iter().map(|(node, known)| v1::PeerLine { node: *node, late: known.window.late() });
-    v1::PeerProbeResponse { header: None, lines: lines.collect(), searched_journals }
+    v1::PeerProbeResponse { header: None, lines: lines.collect(), searched_journals, busy }
 }
 
 /// Never completes.
@@ -150,6 +162,7 @@ async fn watch(replica: &Replica, peers: &Transport, node: u64) {
         if let Some(answer) = answer {
             let report = answer.lines.iter().map(|line| (line.node, line.late)).collect();
             known.report = Some((Instant::now(), report));
+            known.is_busy = answer.busy;
         }
         if known.window.late().is_none_or(|late| late > 0) {
             pause = ALERT_PAUSE;
