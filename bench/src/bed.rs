@@ -24,7 +24,7 @@ use crate::floor;
 use crate::guard::members::Members;
 use crate::guard::{Guard, Target};
 use crate::interrupt::or_signal;
-use crate::nodes::{InProcess, Nodes, Processes, ready, topology};
+use crate::nodes::{DEFAULT_NODES, InProcess, Nodes, Processes, grow, ready, topology};
 use crate::preflight::free_bytes;
 use crate::scratch;
 use crate::settings::Settings;
@@ -38,7 +38,7 @@ pub(crate) use elsewhere::ElsewhereArgs;
 pub(crate) struct BedArgs {
     /// Raft groups of the cluster
     #[arg(long, default_value_t = 1, value_name = "N")]
-    groups: u32,
+    pub(crate) groups: u32,
     /// Connections that the clients share
     #[arg(long, default_value_t = 4, value_name = "N")]
     pub(crate) channels: usize,
@@ -66,6 +66,9 @@ pub(crate) struct BedArgs {
     /// More arguments for `tercet serve`.
     #[arg(skip)]
     serve_flags: Vec<String>,
+    /// The number of voters.
+    #[arg(skip = DEFAULT_NODES)]
+    voters: usize,
 }
 
 /// TLS, as an argument.
@@ -176,6 +179,11 @@ impl BedArgs {
         Self { serve_flags, ..self.clone() }
     }
 
+    /// The same with this many voters and groups.
+    pub(crate) fn with_size(&self, voters: usize, groups: u32) -> Self {
+        Self { groups, voters, ..self.clone() }
+    }
+
     /// Whether the nodes speak TLS.
     pub(crate) fn speaks_tls(&self) -> bool {
         self.tls.first() == Some(&Tls::On)
@@ -199,6 +207,7 @@ impl BedArgs {
             tercet,
             keep: _,
             serve_flags: _,
+            voters: _,
         } = self;
         let program = find_tercet(tercet.as_deref()).ok().filter(|_| !in_process);
         Settings::default()
@@ -248,6 +257,7 @@ impl BedArgs {
         let disk = self.disk.setting();
         let floor = floor::measure(dir, disk, Duration::from_secs_f64(self.floor_seconds), entry_bytes)?;
         let mut topology = topology(disk)?;
+        grow(&mut topology, self.voters)?;
         topology.cluster.groups = self.groups;
         let processes = match self.in_process {
             true => None,

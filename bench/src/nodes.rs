@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use futures::future::join_all;
 use tercet_proto::client::Client;
 use tercet_proto::tls::Certs;
-use tercet_proto::topology::{DiskSetting, Topology};
+use tercet_proto::topology::{DiskSetting, Node, Role, Topology};
 use tercet_replica::loopback::free_address;
 use tercet_testbed::launcher::default_topology;
 use tercet_testbed::pki::Pki;
@@ -28,6 +28,8 @@ pub(crate) use in_process::InProcess;
 pub(crate) use process::{Processes, TOPOLOGY_FILE};
 pub(crate) use usage::{Usage, bytes_below, cpu_seconds_with_children, ticks_per_second};
 
+/// Nodes of the default topology.
+pub(crate) const DEFAULT_NODES: usize = 5;
 /// How long five nodes may take until all answer and know a leader.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
@@ -123,6 +125,28 @@ impl Nodes {
 /// The default topology (2-2-1) on free addresses.
 pub(crate) fn topology(disk: DiskSetting) -> Result<Topology> {
     default_topology("bench", disk, free_address).context("finding free addresses")
+}
+
+/// Adds voters to the zones in turn, until the default topology has `count` nodes.
+pub(crate) fn grow(topology: &mut Topology, count: usize) -> Result<()> {
+    let free = || free_address().map(|address| address.to_string()).context("finding free addresses");
+    for at in topology.nodes.len()..count {
+        let zone = topology.zones[at % topology.zones.len()].name.clone();
+        let name = format!("{zone}{}", at / topology.zones.len() + 1);
+        let id = at as u64 + 1;
+        topology.nodes.push(Node {
+            id,
+            name,
+            zone,
+            peer: free()?,
+            client: free()?,
+            metrics: Some(free()?),
+            role: Role::Voter,
+        });
+        // All peers call from this machine's address.
+        topology.limits.peer_connections_per_address = topology.limits.peer_connections;
+    }
+    Ok(())
 }
 
 /// Waits until the nodes at these addresses answer and agree on a leader of group 0; returns its name and its description of the disk.
