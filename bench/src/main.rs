@@ -16,6 +16,7 @@ mod guard;
 mod host;
 mod interrupt;
 mod kept;
+mod limits;
 mod load;
 mod log;
 mod machine;
@@ -49,6 +50,7 @@ use compare::CompareArgs;
 use diff::DiffArgs;
 use failover::FailoverArgs;
 use host::HostArgs;
+use limits::LimitsArgs;
 use log::LogArgs;
 use neighbours::watched;
 use nvme::NvmeArgs;
@@ -84,6 +86,7 @@ Examples:
   tercet-bench age --payments 1000000,10000000 --days 365,3650
   tercet-bench clearing --seconds 30
   tercet-bench switch --parts payments,lookups,timeouts
+  tercet-bench limits --only participants,holds --rounds 3
   tercet-bench diff before/report.json after/report.json
 
 Build with --release, and give a --dir on the disk that is to be measured. docs/performance/benchmarks.md has the methods.")]
@@ -112,6 +115,8 @@ enum Verb {
     Clearing(ClearingArgs),
     /// A payment switch: HOLD and POST, enquiries, time-outs, and a large business day
     Switch(SwitchArgs),
+    /// Each documented limit, at a tenth and in full, while one client pays
+    Limits(LimitsArgs),
     /// How a node comes back as the ledger grows, and the cost of a lost or a new node
     Recover(RecoverArgs),
     /// Far more batches than the cluster carries, with single payments beside them
@@ -170,6 +175,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Compare(args) => compare::run(args),
         Verb::Clearing(args) => clearing::run(args),
         Verb::Switch(args) => switch::run(args),
+        Verb::Limits(args) => limits::run(args),
         Verb::Recover(args) => recover::run(args),
         Verb::Overload(args) => strain::overload(args),
         Verb::Filters(args) => strain::filters(args),

@@ -5,7 +5,7 @@
 
 mod audit;
 mod day;
-mod journal;
+pub(crate) mod journal;
 mod payments;
 mod program;
 mod timeouts;
@@ -85,7 +85,7 @@ pub(crate) struct SwitchArgs {
     json: bool,
 }
 
-fn count(least: u64, most: u64) -> RangedU64ValueParser<usize> {
+pub(crate) fn count(least: u64, most: u64) -> RangedU64ValueParser<usize> {
     (least..=most).into()
 }
 
@@ -121,7 +121,7 @@ impl SwitchArgs {
 }
 
 /// The order in which `sides` things take their turns. Every second round runs in reverse.
-fn alternating(sides: usize, rounds: usize) -> impl Iterator<Item = usize> {
+pub(crate) fn alternating(sides: usize, rounds: usize) -> impl Iterator<Item = usize> {
     (0..rounds).flat_map(move |round| {
         (0..sides).map(move |side| if round % 2 == 0 { side } else { sides - 1 - side })
     })

@@ -23,7 +23,7 @@ const BATCH: usize = 1_000;
 const BATCHES_AT_ONCE: usize = 4;
 
 /// A UUID of version 4 that no other number has. Consecutive numbers are far apart, as real UETRs are.
-pub(super) fn uetr(number: usize) -> String {
+pub(crate) fn uetr(number: usize) -> String {
     let mixed = (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     format!("{:08x}-{:04x}-4{:03x}-8000-{number:012x}", mixed >> 32, (mixed >> 16) & 0xffff, mixed & 0xfff)
 }
