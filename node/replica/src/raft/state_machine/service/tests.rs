@@ -53,7 +53,7 @@ fn proposal(index: u64) -> bytes::Bytes {
             key: format!("k{index}"),
             kind: Kind::Payment.into(),
             business_date: "2026-03-02".into(),
-            postings: vec![posting("A", Side::Debit), posting("B", Side::Credit)],
+            postings: vec![posting("A", Side::Debit), posting(&format!("B{}", index % 11), Side::Credit)],
             ..Entry::default()
         };
         let request = AppendRequest { journal: "j".into(), entries: vec![entry], ..AppendRequest::default() };
@@ -150,11 +150,14 @@ fn digest_through(last: u64) -> Hash {
 #[test]
 fn a_crash_at_any_step_of_checkpoints_merges_and_a_conversion_loses_nothing() {
     let expected = digest_through(14);
-    for stop in 0.. {
+    for (stop, has_balance_logs) in (0..).flat_map(|stop| [(stop, false), (stop, true)]) {
         let folder = SimFolder::new(stop);
         let mut node = Node::new(&folder);
         node.grow(3).unwrap();
         node.files.allow_writing();
+        if has_balance_logs {
+            node.files.allow_balance_logs();
+        }
         folder.stop_after(stop);
         let has_ended = node.grow(4).is_ok() && node.tend().is_ok() && !folder.has_stopped();
         node.assert_finds_all();
@@ -170,7 +173,7 @@ fn a_crash_at_any_step_of_checkpoints_merges_and_a_conversion_loses_nothing() {
         node.assert_finds_all();
         assert!(node.state.ledger().is_converted() && node.table_count() < 4);
         assert_eq!(node.digest(), expected);
-        if has_ended {
+        if has_ended && has_balance_logs {
             assert!(stop > 50, "only {stop} steps");
             break;
         }
