@@ -29,6 +29,8 @@ pub mod overrides;
 #[doc(hidden)]
 pub mod participants;
 #[doc(hidden)]
+pub mod reservations;
+#[doc(hidden)]
 pub mod schedule;
 #[doc(hidden)]
 pub mod settle;

@@ -3,6 +3,7 @@
 //! Invariant: the account's declaration, or its last change, is not appended again: it is answered with its first receipt.
 
 mod report;
+mod reserving;
 mod show;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -18,7 +19,8 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AccountRule, Consistency};
 
-use self::report::report;
+use self::report::{report, warn_of_default_floors};
+pub(super) use self::show::currencies_without_floor;
 use self::show::{list, show};
 use crate::common::books::{digits_of, ensure_level};
 use crate::common::connect::EndpointArgs;
@@ -57,7 +59,8 @@ This declares an empty account, whose name begins with delegate:NAME. Closing th
 Examples:
   tercet account reserve fund --journal interbank
 
-This declares an empty account named reserved:ACCOUNT. Closing that ends the reservation. It has no effect without an access table.")]
+This declares an empty account named reserved:ACCOUNT. Closing that ends the reservation. It has no effect without an access table.
+A production journal reserves every account but the POSITION accounts by itself. `tercet account close reserved:ACCOUNT` ends that, too.")]
     Reserve(Which),
     /// Changes an account's limits in one currency
     Limit(LimitArgs),
@@ -168,7 +171,7 @@ pub(crate) struct LimitArgs {
     which: Which,
     #[command(flatten)]
     limits: Limits,
-    /// Removes the floor
+    /// Removes the floor. In a production journal, a POSITION account then has the floor 0
     #[arg(long, conflicts_with = "floor")]
     no_floor: bool,
     /// Removes the ceiling
@@ -255,13 +258,13 @@ pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
         AccountCommand::Declare(args) => return declare(args).await,
         AccountCommand::Alias(args) => tie(Tie::Alias, args).await?,
         AccountCommand::Delegate(args) => tie(Tie::Delegate, args).await?,
-        AccountCommand::Reserve(which) => reserve(which).await?,
+        AccountCommand::Reserve(which) => reserving::reserve(which).await?,
         AccountCommand::Limit(args) => return limit(args).await,
         AccountCommand::Freeze(args) if args.debits => (args.which, status(Status::NoDebit), None),
         AccountCommand::Freeze(args) if args.credits => (args.which, status(Status::NoCredit), None),
         AccountCommand::Freeze(args) => (args.which, status(Status::Frozen), None),
         AccountCommand::Open(args) => (args.which, status(Status::Open), None),
-        AccountCommand::Close(args) => (args.which, status(Status::Closed), None),
+        AccountCommand::Close(args) => reserving::close(args.which).await?,
     };
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
@@ -297,6 +300,7 @@ async fn declare(args: DeclareArgs) -> Result<(), Failure> {
             ..AccountRule::default()
         };
         receipt = Some(change((&client, &journal), &which, rule, limits).await?);
+        warn_of_default_floors(&client, &journal, &which).await;
         if lacks_role {
             warn(&format!(
                 "without --role, {} is an INTERNAL account for ever, and does not count for its participant's position; \
@@ -380,22 +384,6 @@ async fn tie(tie: Tie, args: TieArgs) -> Result<(Which, AccountRule, Option<Limi
     which.account = tie.account(&name, &participant);
     let (role, status) = (Role::Internal.into(), Status::Frozen.into());
     Ok((which, AccountRule { participant, role, status, ..AccountRule::default() }, None))
-}
-
-/// The declaration that reserves an account. One that was closed is opened again.
-async fn reserve(mut which: Which) -> Result<(Which, AccountRule, Option<Limits>), Failure> {
-    let client = which.endpoint.connect()?;
-    crate::common::books::ensure_level_four(&client).await?;
-    client.account(&which.journal, &which.account).await?;
-    which.account = tercet_clearing::records::reservation(&which.account);
-    let was_ended =
-        client.account(&which.journal, &which.account).await.is_ok_and(|it| it.changed_seq > it.declared_seq);
-    let role = if was_ended { Role::Unspecified } else { Role::Internal };
-    Ok((
-        which,
-        AccountRule { role: role.into(), status: Status::Frozen.into(), ..AccountRule::default() },
-        None,
-    ))
 }
 
 /// The receipt of the entry that says the same as this one: the account's declaration, or its last change.

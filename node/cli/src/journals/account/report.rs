@@ -7,10 +7,29 @@ use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Status;
 
 use super::Which;
-use super::show::limits_text;
+use super::show::{currencies_without_floor, limits_text};
 use crate::common::exit::Failure;
 use crate::common::once;
 use crate::common::output::{printable, warn};
+
+/// Warns if a bank of a production journal cannot go into debit. The change is booked, so a failure to read is only a warning, too.
+pub(super) async fn warn_of_default_floors(client: &Client, journal: &v1::Journal, which: &Which) {
+    if !journal.production {
+        return;
+    }
+    let name = printable(&which.account);
+    match client.account(&which.journal, &which.account).await {
+        Ok(account) => {
+            let codes = currencies_without_floor(&account.rule.unwrap_or_default(), journal).join(", ");
+            if !codes.is_empty() {
+                warn(&format!(
+                    "{name} has no floor in {codes}. In a production journal that means 0, so it can pay only what it has received; `tercet account limit` sets a debit cap"
+                ));
+            }
+        }
+        Err(error) => warn(&format!("it is unknown whether {name} has all its floors: {error}")),
+    }
+}
 
 pub(super) async fn report(
     (client, journal): (&Client, &v1::Journal),
