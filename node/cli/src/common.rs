@@ -22,5 +22,6 @@ pub mod output;
 pub(crate) mod replicas;
 pub mod sample;
 pub(crate) mod scratch;
+pub(crate) mod shell;
 pub(crate) mod store_args;
 pub(crate) mod views;

@@ -42,7 +42,8 @@ const VERIFY_WAIT: Duration = Duration::from_secs(30);
 const NEXT_STEPS: &str = "\
 Run the same command without --once to keep the cluster running; it then prints commands to try.
 Add --console to see the cluster in a browser.
-To send a payment from your own program, follow docs/tutorials/first-payment.md.";
+To send a payment from your own program, follow docs/tutorials/first-payment.md.
+For real money, use `tercet journal create NAME --production`: see docs/clearing/production.md.";
 
 /// Arguments of `tercet dev`.
 #[derive(Debug, Args)]

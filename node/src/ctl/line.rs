@@ -29,7 +29,7 @@ const CONTEXT_HELP: &str = "The context that names the cluster: see `tercet cont
 /// The subcommands that change nothing in a cluster, and write no file. All others say which context they use.
 const READ_ONLY: &str = "health,status,console,journal list,journal show,read,tail,balance,account list,account show,hold list,hold show,session list,\
     day show,positions,reconcile,find,entry,access show,audit export,audit verify,audit anchor,certs show,certs check,member list,level show,\
-    policy show,certificate show,certificate verify,drill check,drill verify,verify,archive show,backup verify,recovery status";
+    journal check,policy show,certificate show,certificate verify,drill check,drill verify,verify,archive show,backup verify,recovery status";
 
 /// Why a command line is not taken.
 #[derive(Debug)]

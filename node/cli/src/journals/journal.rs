@@ -1,6 +1,9 @@
 //! `tercet journal`: creates, amends and shows journals.
 
+mod check;
+mod create;
 mod dry_run;
+mod production;
 
 use clap::{Args, Subcommand, ValueEnum};
 use tercet_ledger::level::PAYMENT_RULES;
@@ -12,6 +15,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, HashAlgorithm, LateRule};
 
+use crate::common::anyway::AnywayArgs;
 use crate::common::books::{ensure_level_four, ensure_no_old_node};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
@@ -25,9 +29,11 @@ const JOURNAL: &str = "tercet.v1.Journal";
 #[derive(Debug, Subcommand)]
 pub(crate) enum JournalCommand {
     /// Makes a journal; the same name with the same settings is the journal that exists
-    Create(CreateArgs),
+    Create(create::CreateArgs),
     /// Adds a currency to a journal, turns a rule on, or sets the time-out of its holds
     Amend(AmendArgs),
+    /// Lists what keeps a journal from being a production journal, with the commands that mend it
+    Check(check::CheckArgs),
     /// Lists all journals
     List(ListArgs),
     /// Shows one journal
@@ -69,47 +75,6 @@ impl JournalName {
     }
 }
 
-/// Arguments of `tercet journal create`.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  tercet journal create payments --currency CNY --business-date 2026-01-05
-  tercet journal create fx --currency CZK --currency JPY --business-date 2026-01-05
-  tercet journal create interbank --currency CNY --business-date 2026-01-05 --declared-accounts --sessions --roll-late")]
-pub(crate) struct CreateArgs {
-    #[command(flatten)]
-    endpoint: EndpointArgs,
-    #[command(flatten)]
-    name: JournalName,
-    /// ISO 4217 code; may be given several times. Other currencies need their minor-unit digits, too: ABC:2
-    #[arg(long = "currency", value_name = "CODE", required = true, value_delimiter = ',', value_parser = parse_currency)]
-    currencies: Vec<v1::Currency>,
-    /// Where entries must be flushed before they are acknowledged
-    #[arg(long, value_enum, default_value_t = ClassArg::City)]
-    class: ClassArg,
-    /// The first business date
-    #[arg(long, value_name = "YYYY-MM-DD")]
-    business_date: String,
-    /// Refuses postings to accounts that `tercet account declare` has not declared
-    #[arg(long)]
-    declared_accounts: bool,
-    /// Lets sessions and cut-offs decide to which business date an entry belongs (`tercet session`, `tercet day`)
-    #[arg(long)]
-    sessions: bool,
-    /// Books payments that come after the cut-off of their date in the next one, instead of refusing them
-    #[arg(long, requires = "sessions")]
-    roll_late: bool,
-    /// Refuses keys, accounts and participants with outer or special blanks or hidden characters, or not in NFC. Needs level 2
-    #[arg(long)]
-    plain_names: bool,
-    /// Refuses a second payment of a bank with the same UETR, a second return with the same id, and postings to aliases. Needs level 4
-    #[arg(long)]
-    unique_references: bool,
-    /// Prints the journal as one line of JSON
-    #[arg(long)]
-    json: bool,
-}
-
 /// Arguments of `tercet journal amend`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -118,8 +83,9 @@ Examples:
   tercet journal amend --journal interbank --session-caps
   tercet journal amend --journal interbank --unique-references --settle-by-account
   tercet journal amend --journal interbank --hold-timeout 30s
+  tercet journal amend --journal interbank --production --dry-run
 
-Only the time-out can be changed again. Currencies and session caps need level 2, and the other rules level 4.
+Only the time-out can be changed again. Currencies and session caps need level 2, --production level 5, and the other rules level 4.
 At level 5, --unique-references includes further rules. A journal that has had it since level 4 needs it once more.
 A journal has at most 16 currencies. If all is so already, nothing is appended.")]
 pub(crate) struct AmendArgs {
@@ -129,8 +95,11 @@ pub(crate) struct AmendArgs {
     name: JournalName,
     /// ISO 4217 code; may be given several times. Other currencies need their minor-unit digits, too: ABC:2
     #[arg(long = "add-currency", value_name = "CODE[:DIGITS]", value_delimiter = ',', value_parser = parse_currency)]
-    #[arg(required_unless_present_any = ["session_caps", "unique_references", "settle_by_account", "hold_timeout", "release_inherited_holds"])]
+    #[arg(required_unless_present_any = ["production", "session_caps", "unique_references", "settle_by_account", "hold_timeout", "release_inherited_holds"])]
     currencies: Vec<v1::Currency>,
+    /// Makes it a production journal, for good, as class geo. `tercet journal check` lists what that needs and changes
+    #[arg(long)]
+    production: bool,
     /// Lets a bank's credits count against its cap only within their own session, from the first session without postings
     #[arg(long)]
     session_caps: bool,
@@ -149,6 +118,8 @@ pub(crate) struct AmendArgs {
     /// Shows what would be amended and what is implausible; appends nothing
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Prints the journal as one line of JSON
     #[arg(long)]
     json: bool,
@@ -189,52 +160,9 @@ pub(crate) struct ShowArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
     match command {
-        JournalCommand::Create(args) => {
-            let client = args.endpoint.connect()?;
-            let request = v1::CreateJournalRequest {
-                name: args.name.given(),
-                currencies: args.currencies,
-                default_class: DurabilityClass::from(args.class).into(),
-                business_date: args.business_date,
-                accounts: if args.declared_accounts { AccountsRule::Declared } else { AccountsRule::Free }
-                    .into(),
-                late: if args.roll_late { LateRule::Roll } else { LateRule::Refuse }.into(),
-                days: if args.sessions { DaysRule::Sessions } else { DaysRule::Labels }.into(),
-                plain_names: args.plain_names,
-                production: false,
-            };
-            if args.plain_names {
-                ensure_no_old_node(&client, "plain_names").await?;
-            }
-            if args.unique_references {
-                ensure_level_four(&client).await?;
-            }
-            let mut journal = client.create_journal(request).await?;
-            if args.plain_names && !journal.plain_names {
-                let why = "the journal exists, but without --plain-names: a node of an older version has ignored that";
-                return Err(Failure::new(Exit::InPart, why));
-            }
-            if args.unique_references && lacks_unique_references(&client, &journal).await? {
-                let amended = append_amendment(
-                    &client,
-                    &journal,
-                    v1::Amendment { unique_references: true, ..Default::default() },
-                )
-                .await;
-                let unfinished = |failure| {
-                    Failure::new(
-                        Exit::InPart,
-                        format!(
-                            "the journal exists, but without --unique-references; repeat the command: {failure}"
-                        ),
-                    )
-                };
-                amended.map_err(unfinished)?;
-                journal = client.get_journal(&journal.name, Consistency::Linearizable).await?;
-            }
-            show_one(&journal, args.json)
-        }
-        JournalCommand::Amend(args) => amend(args).await,
+        JournalCommand::Create(args) => create::create(args).await,
+        JournalCommand::Check(args) => check::check(args).await,
+        JournalCommand::Amend(args) => Box::pin(amend(args)).await,
         JournalCommand::List(args) => {
             let client = args.endpoint.connect()?;
             let journals = client.list_journals(Consistency::Linearizable).await?;
@@ -250,7 +178,11 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
     }
 }
 
-async fn amend(args: AmendArgs) -> Result<(), Failure> {
+async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
+    let overrides = production::overrides(&args.anyway, args.production)?;
+    args.session_caps |= args.production;
+    args.unique_references |= args.production;
+    args.settle_by_account |= args.production;
     let client = args.endpoint.connect()?;
     let name = args.name.given();
     let mut journal = client.get_journal(&name, Consistency::Linearizable).await?;
@@ -263,12 +195,16 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
         "no hold is suspended".clone_into(&mut done);
     }
     let amendment = v1::Amendment {
+        production: args.production && !journal.production,
         hold_timeout_seconds: args.hold_timeout.filter(|seconds| *seconds != journal.hold_timeout_seconds),
         release_inherited_holds: suspended > 0,
         unique_references: args.unique_references && lacks_unique_references(&client, &journal).await?,
         settle_by_account: args.settle_by_account && journal.settle_by_account_from == 0,
         ..still_to_amend(&journal, args.currencies, args.session_caps).unwrap_or_default()
     };
+    if amendment.production {
+        check::ensure_ready(&client, &args.endpoint, &journal).await?;
+    }
     if amendment.unique_references || amendment.settle_by_account || amendment.hold_timeout_seconds.is_some()
     {
         ensure_level_four(&client).await?;
@@ -277,8 +213,15 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
     if args.dry_run {
         return dry_run::show(&client, &journal, amendment.unwrap_or_default(), suspended, args.json).await;
     }
+    if args.production && journal.production {
+        production::confirm(&client, &journal, &overrides).await?;
+    }
     if let Some(amendment) = amendment {
-        let receipt = append_amendment(&client, &journal, amendment).await?;
+        let receipt = if amendment.production {
+            production::place(&client, &name, &amendment_entry(&journal, amendment)?, &overrides).await?
+        } else {
+            append_amendment(&client, &journal, amendment).await?
+        };
         done = format!("amended by seq {}", receipt.seq);
         if suspended > 0 {
             done += &format!(", which releases {}", counted(suspended, "hold", "holds"));
@@ -315,6 +258,12 @@ async fn append_amendment(
     journal: &v1::Journal,
     amendment: v1::Amendment,
 ) -> Result<v1::Receipt, Failure> {
+    let entry = amendment_entry(journal, amendment)?;
+    ensure_no_old_node(client, "").await?;
+    Ok(append_named(client, entry, |entry| append(client, &journal.name, entry)).await?)
+}
+
+fn amendment_entry(journal: &v1::Journal, amendment: v1::Amendment) -> Result<v1::Entry, Failure> {
     let may_recur = amendment.hold_timeout_seconds.is_some()
         || amendment.release_inherited_holds
         || amendment.unique_references && journal.unique_references_from > 0;
@@ -333,8 +282,7 @@ async fn append_amendment(
         bytes.extend_from_slice(&head.chain_hash);
     }
     entry.key = format!("amendment-{:.32}", hex(&sha256(&bytes)));
-    ensure_no_old_node(client, "").await?;
-    Ok(append_named(client, entry, |entry| append(client, &journal.name, entry)).await?)
+    Ok(entry)
 }
 
 /// What a journal lacks of what is asked for. A known code with other digits is left in, for the cluster to refuse.
@@ -369,7 +317,7 @@ fn show_one(journal: &v1::Journal, json: bool) -> Result<(), Failure> {
 }
 
 fn journals_table(journals: &[v1::Journal]) -> String {
-    let columns = [
+    let mut columns = vec![
         Column::Text("journal"),
         Column::Text("currencies"),
         Column::Text("class"),
@@ -378,10 +326,12 @@ fn journals_table(journals: &[v1::Journal]) -> String {
         Column::Number("group"),
         Column::Text("created at"),
     ];
+    let has_production = journals.iter().any(|journal| journal.production);
+    columns.extend(has_production.then_some(Column::Text("production")));
     let rows: Vec<Vec<String>> = journals
         .iter()
         .map(|journal| {
-            vec![
+            let mut row = vec![
                 journal.name.clone(),
                 currencies_text(journal),
                 class_text(journal.default_class()).to_owned(),
@@ -389,7 +339,9 @@ fn journals_table(journals: &[v1::Journal]) -> String {
                 journal.head.as_ref().map_or(0, |head| head.seq).to_string(),
                 journal.group.to_string(),
                 utc(journal.created_at_us),
-            ]
+            ];
+            row.extend(has_production.then(|| if journal.production { "yes" } else { "no" }.to_owned()));
+            row
         })
         .collect();
     table(&columns, &rows)
@@ -424,6 +376,7 @@ fn rules_text(journal: &v1::Journal) -> String {
     let caps = format!("session caps from session {}", journal.session_caps_from);
     let timeout = format!("holds time out after {}s", journal.hold_timeout_seconds);
     let rules = [
+        (journal.production, "production"),
         (journal.accounts() == AccountsRule::Declared, "declared accounts"),
         (journal.days() == DaysRule::Sessions, "sessions"),
         (journal.late() == LateRule::Roll, "late payments roll"),

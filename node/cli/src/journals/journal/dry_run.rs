@@ -55,12 +55,18 @@ pub(super) async fn show(
         effects.push(format!("{code} would be added, with {digits} digits"));
         doubts.extend(iso.is_none().then(|| format!("{code} is no currency of ISO 4217 with minor units")));
         let accounts = counted(capped, "capped account", "capped accounts");
-        doubts
-            .extend((capped > 0).then(|| format!("{accounts} would have no cap in {code} until one is set")));
+        if journal.production || amendment.production {
+            doubts.push(format!("every bank would have the floor 0 in {code} until another is set"));
+        } else if capped > 0 {
+            doubts.push(format!("{accounts} would have no cap in {code} until one is set"));
+        }
     }
+    effects.extend(amendment.production.then(|| "it would be a production journal, for good".to_owned()));
     if amendment.session_caps {
         effects.push("session caps would be turned on".to_owned());
-        doubts.extend((capped == 0).then(|| "no POSITION account has a cap yet".to_owned()));
+        doubts.extend(
+            (capped == 0 && !amendment.production).then(|| "no POSITION account has a cap yet".to_owned()),
+        );
     }
     effects.extend(amendment.unique_references.then(|| "references would be unique from here on".to_owned()));
     effects

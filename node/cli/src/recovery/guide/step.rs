@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 use tercet_ledger::access::Counts;
 use tercet_ledger::approval::Asked;
 
+use crate::common::shell::certs_flag;
+pub(super) use crate::common::shell::word;
+
 /// Where a recovery stands, and the steps that end this stage.
 #[derive(Debug)]
 pub(super) struct Stage {
@@ -28,14 +31,6 @@ pub(super) struct Step {
     pub(super) is_decision: bool,
     /// What to do instead. The first one's `why` says when.
     pub(super) otherwise: Vec<Step>,
-}
-
-/// One argument, as a shell takes it.
-pub(super) fn word(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:,=@+".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 impl Step {
@@ -95,11 +90,7 @@ pub(super) enum Approval {
 
 impl Shell {
     pub(super) fn new(endpoint: String, certs: Option<&Path>) -> Self {
-        let named =
-            certs.filter(|dir| std::env::var_os("TERCET_CERTS").is_none_or(|own| own != dir.as_os_str()));
-        let certs =
-            named.map_or_else(String::new, |dir| format!(" --certs {}", word(&dir.to_string_lossy())));
-        Self { endpoint, certs, approvals: None }
+        Self { endpoint, certs: certs_flag(certs), approvals: None }
     }
 
     pub(super) fn tercet(&self, arguments: &str) -> String {

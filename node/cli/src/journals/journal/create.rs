@@ -1,0 +1,110 @@
+//! `tercet journal create`.
+
+use clap::{ArgGroup, Args};
+use tercet_ledger::level::PRODUCTION;
+use tercet_proto::v1::{self, AccountsRule, Consistency, DaysRule, DurabilityClass, LateRule};
+
+use super::{ClassArg, JournalName, append_amendment, lacks_unique_references, parse_currency, show_one};
+use crate::common::books::{ensure_level, ensure_level_four, ensure_no_old_node};
+use crate::common::connect::EndpointArgs;
+use crate::common::exit::{Exit, Failure};
+
+/// Arguments of `tercet journal create`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("with_sessions").args(["sessions", "production"]).multiple(true)))]
+#[command(after_help = "\
+Examples:
+  tercet journal create interbank --production --currency CNY --business-date 2026-01-05
+  tercet journal create payments --currency CNY --business-date 2026-01-05
+  tercet journal create fx --currency CZK --currency JPY --business-date 2026-01-05
+  tercet journal create interbank --currency CNY --business-date 2026-01-05 --declared-accounts --sessions --roll-late
+
+Use --production for real money. Then declare a SETTLEMENT account and each bank with `tercet account declare`.")]
+pub(crate) struct CreateArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    name: JournalName,
+    /// ISO 4217 code; may be given several times. Other currencies need their minor-unit digits, too: ABC:2
+    #[arg(long = "currency", value_name = "CODE", required = true, value_delimiter = ',', value_parser = parse_currency)]
+    currencies: Vec<v1::Currency>,
+    /// Where entries must be flushed before they are acknowledged
+    #[arg(long, value_enum, default_value_t = ClassArg::City)]
+    class: ClassArg,
+    /// The first business date
+    #[arg(long, value_name = "YYYY-MM-DD")]
+    business_date: String,
+    /// Turns on every protection, for good: declared accounts, sessions, session caps, unique references and more. Needs level 5
+    #[arg(long)]
+    production: bool,
+    /// Refuses postings to accounts that `tercet account declare` has not declared
+    #[arg(long)]
+    declared_accounts: bool,
+    /// Lets sessions and cut-offs decide to which business date an entry belongs (`tercet session`, `tercet day`)
+    #[arg(long)]
+    sessions: bool,
+    /// Books payments that come after the cut-off of their date in the next one, instead of refusing them
+    #[arg(long, requires = "with_sessions")]
+    roll_late: bool,
+    /// Refuses keys, accounts and participants with outer or special blanks or hidden characters, or not in NFC. Needs level 2
+    #[arg(long)]
+    plain_names: bool,
+    /// Refuses a second payment of a bank with the same UETR, a second return with the same id, and postings to aliases. Needs level 4
+    #[arg(long)]
+    unique_references: bool,
+    /// Prints the journal as one line of JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn create(args: CreateArgs) -> Result<(), Failure> {
+    let client = args.endpoint.connect()?;
+    let accounts = match (args.production, args.declared_accounts) {
+        (true, _) => AccountsRule::DeclaredForProduction,
+        (false, true) => AccountsRule::Declared,
+        (false, false) => AccountsRule::Free,
+    };
+    let request = v1::CreateJournalRequest {
+        name: args.name.given(),
+        currencies: args.currencies,
+        default_class: DurabilityClass::from(args.class).into(),
+        business_date: args.business_date,
+        accounts: accounts.into(),
+        late: if args.roll_late { LateRule::Roll } else { LateRule::Refuse }.into(),
+        days: if args.sessions || args.production { DaysRule::Sessions } else { DaysRule::Labels }.into(),
+        plain_names: args.plain_names,
+        production: args.production,
+    };
+    if args.production {
+        ensure_level(&client, PRODUCTION).await?;
+    }
+    if args.plain_names {
+        ensure_no_old_node(&client, "plain_names").await?;
+    }
+    if args.unique_references {
+        ensure_level_four(&client).await?;
+    }
+    let mut journal = client.create_journal(request).await?;
+    if args.plain_names && !journal.plain_names {
+        let why =
+            "the journal exists, but without --plain-names: a node of an older version has ignored that";
+        return Err(Failure::new(Exit::InPart, why));
+    }
+    if args.unique_references && lacks_unique_references(&client, &journal).await? {
+        let amended = append_amendment(
+            &client,
+            &journal,
+            v1::Amendment { unique_references: true, ..Default::default() },
+        )
+        .await;
+        let unfinished = |failure| {
+            Failure::new(
+                Exit::InPart,
+                format!("the journal exists, but without --unique-references; repeat the command: {failure}"),
+            )
+        };
+        amended.map_err(unfinished)?;
+        journal = client.get_journal(&journal.name, Consistency::Linearizable).await?;
+    }
+    show_one(&journal, args.json)
+}
