@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `files`, `complete`, `input` | which files are read, whether they are whole, and what they hold |
 //! | `check` | shows that, without a cluster |
+//! | `production` | what a production journal demands of an order and its files |
 //! | `route` | who pays whom, and what is never booked |
 //! | `books`, `calendar` | the journal and its dates |
 //! | `init`, `names`, `relays` | how `--init` makes them |
@@ -45,6 +46,7 @@ mod names;
 mod originals;
 mod paid;
 mod payload;
+mod production;
 mod rejections;
 mod relays;
 mod repetitions;
@@ -78,6 +80,7 @@ pub(crate) use self::versions::definition_key;
 use crate::context::{Context, Host};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;
+use crate::overrides::Overrides;
 use crate::participants::Banks;
 
 /// What to import, and how.
@@ -91,6 +94,10 @@ pub struct Order {
     pub system: Option<String>,
     /// The participant whose inbox this is.
     pub sender: Option<String>,
+    /// Whether the files may debit any bank. A production journal needs this or `sender`.
+    pub any_sender: bool,
+    /// The doubts that are overridden in a production journal, for the files that `paths` names itself.
+    pub overrides: Overrides,
     pub roll_late: bool,
     pub allow_test: bool,
     pub payload: Option<Payload>,
@@ -122,7 +129,7 @@ impl<'a> Import<'a> {
     fn reader<'f>(&self, host: &'f dyn Host, is_check: bool) -> Reader<'f> {
         let order = Arc::new(self.order.clone());
         let banks = Arc::new(Banks::new(&[], order.system.as_deref().unwrap_or(DEFAULT_HOUSE)));
-        Reader::new(host, Rules { order, banks, currencies: Vec::new(), is_check })
+        Reader::new(host, Rules { order, banks, currencies: Vec::new(), is_check, is_production: false })
     }
 
     fn bytes(&self) -> u64 {
@@ -146,12 +153,18 @@ impl<'a> Import<'a> {
         journal: &str,
         listener: &mut dyn Listener,
     ) -> Result<Tally, Failure> {
-        let (order, files, mut reader) = (self.order, &self.files, self.reader(context.host, false));
+        let order = self.order;
         let answers = order.answers.clone().map(|folder| Answers::new(context.host, folder, order.envelope));
         let answers = answers.transpose()?;
         let mut books = Books::open(context, journal, order).await?;
+        let mut files = self.files.clone();
+        if let Some(settings) = books.production() {
+            production::check_order(order, settings)?;
+            files.retain(|file| !complete::is_marker(&file.path, file.bytes, true));
+        }
+        let mut reader = self.reader(context.host, false).for_production(books.production().is_some());
         if order.init {
-            init::init(&books, order, files, &mut reader).await?;
+            init::init(&books, order, &files, &mut reader).await?;
             books = Books::open(context, journal, order).await?;
         }
         if order.roll_late {
@@ -161,7 +174,7 @@ impl<'a> Import<'a> {
         listener.begin(self.bytes());
         let mut report = Report::new(listener);
         books.answers = answers;
-        let ended = Box::pin(run::run(&books, files, &mut reader, &mut report)).await;
+        let ended = Box::pin(run::run(&books, &files, &mut reader, &mut report)).await;
         let synced = books.answers.as_ref().map_or(Ok(()), Answers::sync);
         report.end(&books.journal, ended.and(synced))
     }

@@ -25,6 +25,7 @@ use crate::failure::Failure;
 use crate::house::{DEFAULT_HOUSE, settlement_participants};
 use crate::once::{self, is_refused_as};
 use crate::participants::Banks;
+use crate::reservations::{Reservations, Reserved};
 
 /// So many look-ups are in flight at a time.
 const LOOKUPS_IN_FLIGHT: usize = 32;
@@ -51,6 +52,8 @@ pub(super) struct Books<'a> {
     /// The clearing house's name.
     pub(super) system: String,
     pub(super) has_settlement_account: bool,
+    /// In a production journal: the accounts to which only a clearing operator may book a payment or a return.
+    pub(super) reserved: BTreeSet<String>,
 }
 
 impl<'a> Books<'a> {
@@ -79,6 +82,11 @@ impl<'a> Books<'a> {
         Ok(Self {
             has_payment_rules: level >= level::PAYMENT_RULES.into(),
             answers: None,
+            reserved: if found.as_ref().is_some_and(|it| it.production) {
+                reserved_accounts(&accounts)
+            } else {
+                BTreeSet::new()
+            },
             has_settlement_account: !declared.is_empty(),
             calendar,
             is_indexed: level >= level::CLEARING_RULES.into(),
@@ -91,6 +99,11 @@ impl<'a> Books<'a> {
             journal: journal.to_owned(),
             found,
         })
+    }
+
+    /// The journal, if it is a production journal.
+    pub(super) fn production(&self) -> Option<&v1::Journal> {
+        self.found.as_ref().filter(|journal| journal.production)
     }
 
     /// Whether the journal records the rejections of transactions with this date. Those of a closed date cannot be booked anyway.
@@ -184,6 +197,16 @@ impl<'a> Books<'a> {
         }
         self.append(notes, OnRefusal::Record, Vec::new()).await
     }
+}
+
+fn reserved_accounts(accounts: &[v1::Account]) -> BTreeSet<String> {
+    let reservations = Reservations::new(accounts);
+    accounts
+        .iter()
+        .filter_map(|account| account.rule.as_ref())
+        .filter(|rule| matches!(reservations.in_production(rule), Reserved::ByDefault | Reserved::Explicitly))
+        .map(|rule| rule.account.clone())
+        .collect()
 }
 
 /// Runs look-ups side by side, and returns their results in order.

@@ -21,7 +21,7 @@ pub(super) const CSV_ANSWER: &str = ".answer.csv";
 pub(super) const ANSWER_ID_DIGITS: usize = 16;
 
 /// A file to read.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct InputFile {
     pub(super) path: PathBuf,
     /// Its size when it was listed.

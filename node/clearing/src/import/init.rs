@@ -29,6 +29,7 @@ use super::calendar::outlying;
 use super::files::InputFile;
 use super::input::Reader;
 use super::names::{Doubt, doubts, is_placeholder};
+use super::production::is_overridden;
 use super::relays::Relays;
 use super::send::refused_entry;
 use crate::context::{Host, Work};
@@ -65,6 +66,9 @@ impl Survey {
             // The import says what is wrong with a file.
             let parts = reader.read(file);
             for part in parts.iter().filter(|part| part.kind.moves_money()) {
+                if !part.doubts.iter().all(|it| is_overridden(&part.rules.order, file, it.doubt)) {
+                    continue;
+                }
                 for it in part.transactions().filter(|it| it.fault.is_none() && it.objection.is_none()) {
                     let is_return = part.kind == MessageType::Pacs004;
                     let dates = if is_return { &mut survey.returns } else { &mut survey.payments };
@@ -174,6 +178,13 @@ pub(super) async fn init<'f>(
             codes(&others)
         ));
     }
+    if journal.production && !banks.is_empty() {
+        books.host.warn(&format!(
+            "--init declares no bank in a production journal; use `tercet account declare` for {}",
+            listed(&banks)
+        ));
+        banks.clear();
+    }
     let settlement = (!books.has_settlement_account).then_some((books.system.as_str(), Role::Settlement));
     let accounts: Vec<_> =
         settlement.into_iter().chain(banks.iter().map(|bank| (*bank, Role::Position))).collect();
@@ -195,15 +206,21 @@ pub(super) async fn init<'f>(
 fn tell_what_is_new(books: &Books<'_>, journal: &v1::Journal, currencies: &[CurrencySpec], banks: &[&str]) {
     if books.calendar.today.is_none() {
         books.host.warn(&format!("--init: journal {} begins on {}", journal.name, journal.business_date));
+    } else if !currencies.is_empty() && journal.production {
+        books.host.warn(&format!("--init: every bank has the floor 0 in the new {}", codes(currencies)));
     } else if !currencies.is_empty() {
         books.host.warn(&format!("--init: no bank has a cap yet in the new {}", codes(currencies)));
     }
     if !banks.is_empty() {
-        let shown: Vec<String> = banks.iter().take(BANKS_SHOWN).map(|bank| quote(bank)).collect();
-        let others = banks.len() - shown.len();
-        let more = if others > 0 { format!(" and {others} more") } else { String::new() };
-        books.host.warn(&format!("--init: new banks, without a cap: {}{more}", shown.join(", ")));
+        books.host.warn(&format!("--init: new banks, without a cap: {}", listed(banks)));
     }
+}
+
+fn listed(banks: &[&str]) -> String {
+    let shown: Vec<String> = banks.iter().take(BANKS_SHOWN).map(|bank| quote(bank)).collect();
+    let others = banks.len() - shown.len();
+    let more = if others > 0 { format!(" and {others} more") } else { String::new() };
+    format!("{}{more}", shown.join(", "))
 }
 
 fn tell_doubts(books: &Books<'_>, doubts: &BTreeMap<&str, Doubt<'_>>) {

@@ -20,8 +20,9 @@ use super::columns::Columns;
 use super::complete;
 use super::files::InputFile;
 use super::paid::Division;
-use super::{Order, route};
+use super::{Order, production, route};
 use crate::context::Host;
+use crate::overrides::Finding;
 use crate::participants::Banks;
 use crate::text::hex;
 
@@ -35,6 +36,8 @@ pub(super) struct Part<'f> {
     /// `MsgId`. A table has none.
     pub(super) id: String,
     pub(super) content: Content,
+    /// What has to be waived before a production journal takes its table.
+    pub(super) doubts: Vec<Finding>,
     /// The payments of a group return, once they have been looked for.
     pub(super) group: Option<Group>,
     /// What its answer from before this import says, once that was needed.
@@ -71,9 +74,14 @@ pub(super) struct Rules {
     pub(super) currencies: Vec<CurrencySpec>,
     /// Whether there is no journal, so that aliases and delegates are unknown.
     pub(super) is_check: bool,
+    pub(super) is_production: bool,
 }
 
 impl Rules {
+    fn needs_markers(&self) -> bool {
+        self.order.only_complete || self.is_production
+    }
+
     /// Whether `--sender` rules out that a bank is debited.
     pub(super) fn forbids(&self, bank: &str) -> bool {
         !self.is_check && self.order.sender.as_ref().is_some_and(|sender| !self.banks.may_send(sender, bank))
@@ -169,6 +177,11 @@ impl<'f> Reader<'f> {
         Self { host, rules, kept: Vec::new(), warned: Default::default() }
     }
 
+    pub(super) fn for_production(mut self, is_production: bool) -> Self {
+        self.rules.is_production = is_production;
+        self
+    }
+
     /// Follows a journal: its banks, and its currencies if ISO 4217 gives them no minor unit.
     pub(super) fn follow(&mut self, banks: &Arc<Banks>, currencies: &[CurrencySpec]) {
         (self.rules.banks, self.rules.currencies) = (Arc::clone(banks), currencies.to_vec());
@@ -186,42 +199,63 @@ impl<'f> Reader<'f> {
             return std::mem::take(&mut self.kept);
         }
         self.kept.clear();
-        let contents = self.contents(file).unwrap_or_else(|unread| vec![unread]);
+        let (contents, doubts) = self.contents(file).unwrap_or_else(|unread| (vec![unread], Vec::new()));
         let part = |content| Part::new(file, self.rules.clone(), content);
         let mut parts = contents.into_iter().map(part);
         if !file.is_passed_over {
-            return parts.collect();
+            return parts.map(|part| Part { doubts: doubts.clone(), ..part }).collect();
         }
         let asks =
             |it: Part<'_>| it.refusal().is_some() && !it.is_unread() || it.kind.moves_money() && it.len() > 0;
         Vec::from_iter(parts.any(asks).then(|| part(Content::PassedOver)))
     }
 
-    fn contents(&mut self, file: &'f InputFile) -> Result<Vec<Content>, Content> {
-        let before = self.rules.order.only_complete.then(|| complete::stamp(&file.path));
+    /// What a file holds, and the doubts about its table.
+    fn contents(&mut self, file: &'f InputFile) -> Result<(Vec<Content>, Vec<Finding>), Content> {
+        let before = self.rules.needs_markers().then(|| complete::stamp(&file.path));
         let bytes = read::load(&file.path)?;
         let form = Form::of(&bytes);
-        match before.and_then(|before| complete::check_marker(&file.path, before).err()) {
-            Some(missing) if !matches!(form, Form::Xml | Form::Xlsx) => Err(Content::HeldBack(missing)),
-            missing => self.parse(file, bytes, form).map_err(|it| missing.map_or(it, Content::HeldBack)),
-        }
+        let missing = before.and_then(|before| complete::check_marker(&file.path, before).err());
+        let parsed = match (form, missing.as_deref()) {
+            (Form::Xml, _) => self.messages(bytes).map(|contents| (contents, Vec::new())),
+            (Form::Xlsx, _) | (_, None) => self.table(file, &bytes, form, None),
+            // A waiver may stand in for the marker.
+            (_, Some(missing)) if self.rules.is_production => self.table(file, &bytes, form, Some(missing)),
+            (_, Some(missing)) => Err(Content::HeldBack(missing.to_owned())),
+        };
+        parsed.map_err(|unread| missing.map_or(unread, Content::HeldBack))
     }
 
-    fn parse(&mut self, file: &'f InputFile, bytes: Vec<u8>, form: Form) -> Result<Vec<Content>, Content> {
-        if form != Form::Xml {
-            // Also where the journal does not keep them, the other columns tell one payment from another.
-            let Rules { order, currencies, .. } = &self.rules;
-            let payments = table::read_whole_payments(&bytes, &order.table, currencies)
-                .map_err(|error| Content::Unreadable(error.to_string(), Some(form)))?;
-            if self.warned.insert(&file.path) {
-                let is_news = |it: &&Warning| !(order.only_complete && matches!(it, Warning::NoLineEnd(_)));
-                for warning in payments.warnings().iter().filter(is_news) {
-                    self.host.warn(&format!("{}: {warning}", file.shown()));
-                }
+    /// `incomplete` says why the file may be cut short.
+    fn table(
+        &mut self,
+        file: &'f InputFile,
+        bytes: &[u8],
+        form: Form,
+        incomplete: Option<&str>,
+    ) -> Result<(Vec<Content>, Vec<Finding>), Content> {
+        // Also where the journal does not keep them, the other columns tell one payment from another.
+        let rules = &self.rules;
+        let payments = table::read_whole_payments(bytes, &rules.order.table, &rules.currencies)
+            .map_err(|error| Content::Unreadable(error.to_string(), Some(form)))?;
+        let warnings = payments.warnings();
+        if self.warned.insert(&file.path) {
+            let is_news = |it: &&Warning| match it {
+                Warning::NoLineEnd(_) => !rules.needs_markers() || incomplete.is_some(),
+                Warning::HiddenRows { .. } => !rules.is_production,
+                _ => true,
+            };
+            for warning in warnings.iter().filter(is_news) {
+                self.host.warn(&format!("{}: {warning}", file.shown()));
             }
-            let columns = Columns::from_table(&payments);
-            return Ok(vec![Content::Table(Box::new(payments), form, columns)]);
         }
+        let doubts =
+            if rules.is_production { production::doubts(bytes, incomplete, &warnings) } else { Vec::new() };
+        let columns = Columns::from_table(&payments);
+        Ok((vec![Content::Table(Box::new(payments), form, columns)], doubts))
+    }
+
+    fn messages(&self, bytes: Vec<u8>) -> Result<Vec<Content>, Content> {
         let content = |mut message: Message| {
             message.allow_currencies(&self.rules.currencies);
             Content::Message(Box::new(message))
@@ -238,7 +272,7 @@ impl<'f> Part<'f> {
             Content::Table(..) => (MessageType::Pacs008, String::new()),
             _ => (MessageType::Pacs002, String::new()),
         };
-        Self { file, rules, kind, id, content, group: None, said: OnceLock::new() }
+        Self { file, rules, kind, id, content, doubts: Vec::new(), group: None, said: OnceLock::new() }
     }
 
     /// The other columns of a table.

@@ -9,6 +9,7 @@ use tercet_iso20022::write::decimal;
 use tercet_iso20022::write::pacs002::{Status, StatusReason};
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::money::format_count;
+use tercet_proto::reason::Reason;
 
 use super::causes::Cause;
 use super::input::{Content, Instruction, Part};
@@ -335,6 +336,9 @@ fn advice(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
     let advice: &str = match outcome.verdict.cause? {
         Cause::UnknownPayer => &advice_on_unknown(it.part, it.debited_agent),
         Cause::UnknownPayee => &advice_on_unknown(it.part, it.credited_agent),
+        Cause::NotTaken(Reason::PermissionDenied) => {
+            "it posts to a reserved account, so a clearing operator has to import it"
+        }
         Cause::Test => "--allow-test books it",
         Cause::ChangedRow => {
             "if its customers are the same, --assume-same-customers gives it its first answer"
@@ -357,6 +361,8 @@ fn advice_on_unknown(part: &Part<'_>, bank: &str) -> String {
         format!("{shown} is the clearing house, and no bank is named behind it")
     } else if is_placeholder(bank) {
         format!("{shown} is no bank's name")
+    } else if part.rules.is_production {
+        format!("`tercet account` declares {shown} as a bank or an alias")
     } else {
         format!(
             "`tercet account` declares {shown} as a bank or an alias, and --init declares a bank that looks like no other"

@@ -21,7 +21,7 @@ use super::returns::{self, MAX_RETURNS};
 use super::send::Sender;
 use super::slots::{MAX_DRAFTS, Slot};
 use super::verdict::Verdict;
-use super::{groups, versions};
+use super::{groups, production, versions};
 use crate::failure::Failure;
 
 /// Files are read until they have so many bytes, or [`MAX_DRAFTS`] transactions. Then they are booked and answered.
@@ -78,6 +78,17 @@ impl Run<'_, '_> {
             }
             let is_due = |part: &Part<'_>| part.is_unread() || is_return(part) == (pass == Pass::Returns);
             for mut part in parts.into_iter().filter(is_due) {
+                if let Some(journal) = self.books.production().filter(|_| !part.doubts.is_empty()) {
+                    let obstacle =
+                        production::waive(self.books.client, journal, &part.rules.order, file, &part.doubts);
+                    let obstacle = Box::pin(obstacle).await?;
+                    match obstacle {
+                        Some(why) => part.content = Content::HeldBack(why),
+                        None => part.doubts.iter().for_each(|doubt| {
+                            self.report.listener.warn_of(&part, &format!("waived: {}", doubt.message))
+                        }),
+                    }
+                }
                 part.warnings().iter().for_each(|warning| self.report.listener.warn_of(&part, warning));
                 if let Some(reason) = part.refusal() {
                     self.report.refuse(&part, &reason)?;

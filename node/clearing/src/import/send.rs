@@ -160,10 +160,11 @@ impl<'b> Sender<'b> {
                     true
                 }
                 Err(ClientError::Refused(refusal)) => {
+                    let culprit = refused_entry(&refusal).or_else(|| self.denied_draft(slots, &refusal));
                     let mut waiting = slots.iter_mut().filter(|slot| slot.draft().is_some());
                     let is_malformed = refusal.reason.is_malformed();
                     // Only a malformed entry cannot have been booked by an earlier attempt.
-                    let at = is_outdated(refusal.reason).then_some(0).or(refused_entry(&refusal));
+                    let at = is_outdated(refusal.reason).then_some(0).or(culprit);
                     let at = at.filter(|_| is_malformed || !self.is_in_doubt);
                     let Some(slot) = at.and_then(|at| waiting.nth(if is_divided { 0 } else { at })) else {
                         return Err(Failure::refused(refusal));
@@ -190,6 +191,14 @@ impl<'b> Sender<'b> {
             };
             retries += u32::from(!has_advanced);
         }
+    }
+
+    /// The position of a draft that needs a clearing operator. It stays pending, so that it holds up no other.
+    fn denied_draft(&self, slots: &[Slot<'_>], refusal: &Refusal) -> Option<usize> {
+        drafts(slots).position(|draft| {
+            refusal.reason == Reason::PermissionDenied
+                && draft.entry.postings.iter().any(|posting| self.books.reserved.contains(&posting.account))
+        })
     }
 
     /// A receipt without a seq says that somebody else has just taken the key. Its slot goes on waiting.

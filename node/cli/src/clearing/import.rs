@@ -12,6 +12,7 @@ use tercet_proto::text::spelling::is_plain;
 use self::output::Output;
 use super::table_args::TableArgs;
 use super::terminal::{Terminal, context};
+use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::{print, printable};
@@ -31,6 +32,7 @@ enum PayloadArg {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  tercet import inbox/ABCDCNBJ/ --journal interbank --sender ABCDCNBJ --answers answers/
   tercet import inbox/ --journal interbank --init --answers answers/
   tercet import inbox/ --journal interbank --only-complete --answers answers/
   tercet import inbox/ --check
@@ -42,7 +44,10 @@ order of the files, and returns after all payments. A refused file does not stop
 Importing the same files again is safe: nothing in them is booked twice, and they get their first answers. A payment with a future date or an
 unknown bank, or a return without its payment, is pending (PDNG): a later import may book it.
 
-Exit code 0: everything is booked. 6: something is rejected, pending, unreadable or not handled. 2: nothing is booked, and all faults lie
+A production journal needs --sender or --any-sender, implies --only-complete, and holds back a sheet with hidden rows. There, --init declares
+no bank, and --anyway=incomplete-file or --anyway=hidden-rows books a file that is held back, if it is named as a PATH itself.
+
+Exit code 0: everything is booked. 6: something is rejected, pending, held back, unreadable or not handled. 2: nothing is booked, and all faults lie
 in the files; with --check, any fault. 4: an outcome is unknown, and its message has no answer yet: import again.")]
 pub(crate) struct ImportArgs {
     #[command(flatten)]
@@ -62,6 +67,9 @@ pub(crate) struct ImportArgs {
     /// Whose inbox this is: a transaction is rejected unless it debits this participant, or one that it is a delegate of
     #[arg(long, value_name = "ID", value_parser = parse_system)]
     sender: Option<String>,
+    /// The files may debit any bank, as those of a mixed inbox do. A production journal needs this or --sender
+    #[arg(long, conflicts_with = "sender")]
+    any_sender: bool,
     /// Books a payment that is dated on a closed day on the next business day, while that is open; --init gives a new journal that rule
     #[arg(long)]
     roll_late: bool,
@@ -81,6 +89,8 @@ pub(crate) struct ImportArgs {
     /// Books a transaction that cannot be told from a repetition: the one that the report names so, or all of a file. May be given several times
     #[arg(long, value_name = "FILE[#POSITION[@DIGEST]]")]
     not_repeated: Vec<String>,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Only reads the files and shows what they hold; needs no cluster, and writes no answers
     #[arg(long, visible_alias = "dry-run")]
     check: bool,
@@ -129,6 +139,8 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
         roll_late,
         allow_test,
         payload,
+        any_sender: args.any_sender,
+        overrides: args.anyway.given()?,
         assumes_same_customers: args.assume_same_customers,
         only_complete,
         not_repeated,
