@@ -83,7 +83,8 @@ async fn plans<'a>(
     }
     // A node that has just started may not know the level yet.
     let has_plans = once::is_taken(client, &journal.name, &delivery_key(1, "")).await?;
-    let has_level = has_plans || client.topology().await?.level >= CLEARING_RULES.into();
+    let has_level =
+        has_plans || journal.production || client.topology().await?.level >= CLEARING_RULES.into();
     let needs = match journal.delivery.filter(|_| has_level) {
         Some(facts) if facts.may_record => {
             return Ok(Some(Plans { client, journal, facts, is_city: order.includes_city }));
@@ -91,6 +92,13 @@ async fn plans<'a>(
         Some(_) => "the role deliverer",
         None => "level 4",
     };
+    if journal.production {
+        let why = format!(
+            "{} is a production journal, so a delivery must record its progress there, which needs {needs}. For a copy that no bank collects, give --local and another folder",
+            journal.name
+        );
+        return Err(Failure::new(FailureKind::Refused, why));
+    }
     if order.adopts || !order.last_files.is_empty() {
         return Err(Failure::input(format!(
             "--last-file and --adopt use the progress in the journal, which needs {needs}"

@@ -18,7 +18,7 @@ use super::plan::{LastFiles, Plan};
 use super::plans::{Plans, Recorded};
 use super::progress::Progress;
 use super::run::Run;
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind};
 use crate::once;
 use crate::text::{counted, printable};
 
@@ -48,7 +48,33 @@ pub(super) fn listed<'b>(banks: impl Iterator<Item = (&'b str, u64)>) -> String 
     shown.join(",")
 }
 
+/// Whether an outbox that ends at `seq` shows that delivery has begun, although the journal has no plan: it has followed plans that are
+/// lost now, or it was last used before the journal's amendment. Any other may be a copy that `--local` has made.
+const fn has_begun(seq: u64, last_plan: u64, production_from: u64) -> bool {
+    last_plan > 0 || seq > 0 && seq < production_from
+}
+
 impl Run<'_> {
+    /// Refuses the first plan of a production journal, unless the operator has said that the banks collect from this outbox.
+    fn ensure_begun(&self) -> Result<(), Failure> {
+        let is_meant = self.order.begins || self.order.adopts || self.names_every_bank();
+        if !self.journal.production || self.latest.is_some() || is_meant {
+            return Ok(());
+        }
+        let outbox = self.outbox()?;
+        if has_begun(outbox.progress().seq, outbox.last_plan()?, self.journal.production_from) {
+            return Ok(());
+        }
+        let why = format!(
+            "{} is a production journal that records no delivery yet, and only the first outbox gets the banks' first files. If the banks \
+             collect from {}, give --begin. For a preview or a copy, give --local. If the banks have files already, as after a takeover or a \
+             restore, name every bank's last one with --last-file BANK=N",
+            self.journal.name,
+            self.order.out.display()
+        );
+        Err(Failure::new(FailureKind::Refused, why))
+    }
+
     async fn position(&self, plans: &Plans<'_>) -> Result<Position, Failure> {
         let (outbox, Some(latest)) = (self.outbox()?, &self.latest) else {
             return Ok(if self.outbox()?.progress().is_untouched() {
@@ -254,6 +280,7 @@ impl Run<'_> {
             return Ok(true);
         };
         self.latest = plans.latest(self.outbox()?.last_plan()?).await?;
+        self.ensure_begun()?;
         let (position, before) =
             (self.position(plans).await?, self.latest.as_ref().map_or(0, |latest| latest.number));
         if !matches!(position, Position::Ahead(_)) && position != Position::At(before) {
@@ -277,5 +304,22 @@ impl Run<'_> {
             Position::Ahead(_) | Position::Diverged => before,
         };
         self.follow(plans, followed, position == Position::New).await.map(|()| true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_new_outbox_nor_a_preview_begins_a_delivery() {
+        for (outbox, seq, last_plan, expected) in [
+            ("new", 0, 0, false),
+            ("a preview", 10, 0, false),
+            ("older than the amendment", 9, 0, true),
+            ("ahead after a takeover", 12, 1, true),
+        ] {
+            assert_eq!(has_begun(seq, last_plan, 10), expected, "{outbox}");
+        }
     }
 }

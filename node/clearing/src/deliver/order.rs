@@ -26,6 +26,8 @@ pub struct Order {
     pub adopts: bool,
     /// Whether the journal's plans are neither read nor written.
     pub is_local: bool,
+    /// Whether this may be the first delivery of a production journal.
+    pub begins: bool,
     pub envelope: bool,
     /// How long another run on the same folder is waited for.
     pub lock_timeout: Duration,

@@ -26,6 +26,7 @@ enum Class {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  tercet deliver --journal interbank --out outbox/ --begin
   tercet deliver --journal interbank --out outbox/
   tercet deliver --journal interbank --out outbox/ --originals inbox/
   tercet deliver --journal interbank --out outbox/ --class city
@@ -34,6 +35,7 @@ Examples:
 Each run adds what is new to DIR/BANK, in files that are numbered without gaps: pacs.008, pacs.009 and pacs.004, CSV for rows and for what
 is taken back, and a status file when a session is settled. Banks may take their files away. It can be killed and repeated, and a second
 run waits for the first. With the role deliverer the journal records each batch, so another machine continues with the same files.
+A production journal needs that role, and --begin for its first delivery; otherwise the exit code is 3. --local needs neither.
 
 Exit code 3: a takeover or a restore has given up delivered entries, or their record. 6: delivery has stopped at a payment whose original
 it needs or at recorded files that lack the customers of --originals, or entries wait for a site. 1: a bank's folder has not taken its
@@ -47,6 +49,9 @@ pub(crate) struct DeliverArgs {
     /// The folder of this journal's deliveries. Its .deliver remembers how far they are
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
+    /// Confirms that the banks collect from DIR. The first delivery of a production journal needs it; otherwise it has no effect
+    #[arg(long, conflicts_with = "local")]
+    begin: bool,
     /// Which entries are delivered. Without a second site, as from a takeover to the failback, none is geo
     #[arg(long, value_enum, default_value = "geo")]
     class: Class,
@@ -106,6 +111,7 @@ pub(crate) async fn deliver(args: DeliverArgs) -> Result<(), Failure> {
         last_files,
         adopts: args.adopt,
         is_local: args.local,
+        begins: args.begin,
         envelope: args.envelope,
         lock_timeout: args.endpoint.endpoints_and_options()?.1.deadline,
     };
