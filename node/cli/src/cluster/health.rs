@@ -42,7 +42,8 @@ Exit codes:
   3   unknown: no node answers, or the leader does not, or the command line is wrong
 
 Dead links, slow nodes and lost records are listed, too. They change the code only if they change one of these answers.
-While acknowledged payments may be missing after a takeover or restore, it says NOT SALVAGED instead of SAFE, and the code stays 0.
+While acknowledged payments may be missing after a takeover or restore, it says NOT SALVAGED instead of SAFE. The code is then 1 if
+the cluster has a production journal, and otherwise stays 0.
 
 Give monitors --strict. Then an unsalvaged history is 1, and a cluster or leader that does not answer is 2.
 

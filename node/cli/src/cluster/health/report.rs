@@ -55,8 +55,11 @@ impl Report {
 
     /// The verdict whose exit code applies.
     pub(super) fn severity(&self) -> Verdict {
+        let concerns_production = unsalvaged(&self.views).iter().any(|history| history.concerns_production);
         match self.verdict() {
-            Verdict::Safe if self.is_strict && self.awaits_salvage() => Verdict::Degraded,
+            Verdict::Safe if (self.is_strict || concerns_production) && self.awaits_salvage() => {
+                Verdict::Degraded
+            }
             Verdict::Unknown if self.is_strict && !self.is_caller_error => Verdict::Refused,
             verdict => verdict,
         }
