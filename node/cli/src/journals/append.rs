@@ -33,7 +33,9 @@ use self::stale::Stale;
 use crate::common::books::ensure_all_speak;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
-use crate::common::output::{Lines, even_unread, hex, print, progress_bytes, progress_counter, warn};
+use crate::common::output::{
+    Lines, even_unread, hex, print, printable, progress_bytes, progress_counter, warn,
+};
 use crate::journals::journal::ClassArg;
 use crate::money::format_count;
 use tercet_recovery::salvaged::holds::mark_holds;
@@ -347,6 +349,9 @@ async fn append_all(
         };
         let resent_before = client.resent_writes();
         let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;
+        for warning in &response.warnings {
+            warn(&format!("{}: {}", lines_of(&file, &batch), printable(warning)));
+        }
         let was_resent = client.resent_writes() > resent_before;
         let has_refusals = is_kept && response.receipts.iter().any(|receipt| receipt.refused.is_some());
         let currencies =
@@ -451,14 +456,31 @@ impl From<InputError> for Failure {
     }
 }
 
-fn to_failure(error: ClientError, file: &str, batch: &Batch) -> Failure {
-    let lines = match (batch.lines.first(), batch.lines.last()) {
+fn lines_of(file: &str, batch: &Batch) -> String {
+    match (batch.lines.first(), batch.lines.last()) {
         (Some(only), Some(last)) if only == last => format!("{file}:{only}"),
         (Some(first), Some(last)) => format!("{file}:{first}-{last}"),
         _ => file.to_owned(),
-    };
+    }
+}
+
+/// The text of a refusal for a doubt. This command has no `--anyway`, so it names the waiver.
+fn describe_doubt(refusal: &Refusal) -> Option<String> {
+    let doubt = refusal.metadata.get("doubt")?;
+    let key = refusal.metadata.get("waiver_key")?;
+    Some(printable(&format!(
+        "{}: {refusal}; if it is meant, a clearing operator takes this step with `tercet day`, `tercet session` or `tercet settle` and \
+         --anyway={doubt} --reason TEXT, or first appends a NOTE with the key {key} and the reason as its payload",
+        refusal.reason
+    )))
+}
+
+fn to_failure(error: ClientError, file: &str, batch: &Batch) -> Failure {
+    let lines = lines_of(file, batch);
     let refused = match &error {
-        ClientError::Refused(refusal) => in_file(refusal, file, batch),
+        ClientError::Refused(refusal) => describe_doubt(refusal)
+            .map(|text| format!("{lines}: {text}"))
+            .or_else(|| in_file(refusal, file, batch)),
         _ => None,
     };
     // No earlier attempt can have booked such a request either.
