@@ -117,7 +117,7 @@ impl Decisions {
         actions
     }
 
-    fn of_line(&self, Line { old, verdict, .. }: &Line) -> Action {
+    fn of_line(&self, Line { old, verdict, is_production, .. }: &Line) -> Action {
         let is_accepted = self.accepts(old);
         match old.salvaged.evidence {
             Evidence::Refused if verdict.outcomes.is_none() => return Action::Ignore,
@@ -150,7 +150,7 @@ impl Decisions {
             return ask(old, why, "");
         }
         let mut repeats = Repeats::default();
-        repeats.add(&old.salvaged.journal, &old.entry);
+        repeats.add(&old.salvaged.journal, &old.entry, *is_production);
         if let Some(repeat) = repeats.iter().next() {
             let (why, command) = (
                 verdict.why.iter().fold(repeat.advice.clone(), |advice, why| format!("{advice}; {why}")),

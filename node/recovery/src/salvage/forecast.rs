@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_proto::v1::account_rule::Status;
+use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
 
@@ -20,6 +20,7 @@ struct Range {
 #[derive(Debug, Clone, Default)]
 struct Account {
     is_declared: bool,
+    is_position: bool,
     status: Status,
     limits: HashMap<String, v1::Limit>,
     balances: HashMap<String, Range>,
@@ -28,10 +29,15 @@ struct Account {
 impl Account {
     fn declare(&mut self, rule: &v1::AccountRule) {
         self.is_declared = true;
+        self.is_position |= rule.role() == Role::Position;
         if rule.status() != Status::Unspecified {
             self.status = rule.status();
         }
         self.limits.extend(rule.limits.iter().map(|limit| (limit.currency.clone(), limit.clone())));
+    }
+
+    fn floor(&self, currency: &str, default_floor: Option<i64>) -> Option<i64> {
+        self.limits.get(currency).and_then(|limit| limit.floor).or(default_floor.filter(|_| self.is_position))
     }
 
     fn refuses(&self, side: Side) -> bool {
@@ -58,6 +64,8 @@ pub(super) struct Forecast {
     holds: HashMap<String, Vec<v1::Posting>>,
     /// Whether the journal refuses accounts that are not declared.
     pub(super) needs_declarations: bool,
+    /// The floor of a POSITION account that has none of its own.
+    pub(super) default_floor: Option<i64>,
     /// A settlement, a cut-off or the undoing of a conflict frees an unknown amount, so limits are no longer predicted.
     pub(super) ignores_limits: bool,
 }
@@ -76,7 +84,7 @@ impl Forecast {
             let [net, debits, credits] = [&balance.balance, &balance.held_debits, &balance.held_credits]
                 .map(|text| text.parse::<i128>().unwrap_or(0));
             // Under session caps, less is available than the balance shows.
-            let floor = account.limits.get(&balance.currency).and_then(|limit| limit.floor);
+            let floor = account.floor(&balance.currency, self.default_floor);
             let capped = floor
                 .zip(balance.available.parse::<i128>().ok())
                 .map(|(floor, available)| i128::from(floor) + available);
@@ -145,9 +153,9 @@ impl Forecast {
                 range.highest += highest * i128::from(posting.amount);
             }
             if !has_net_limits || at + 1 == request.len() {
-                let beyond = moved
-                    .drain(..)
-                    .find_map(|(at, posting, before)| Some((at, beyond_limit(&changed, posting, before)?)));
+                let beyond = moved.drain(..).find_map(|(at, posting, before)| {
+                    Some((at, beyond_limit(&changed, posting, before, self.default_floor)?))
+                });
                 beyond.filter(|_| !self.ignores_limits).map_or(Ok(()), Err)?;
             }
             self.ignores_limits |= entry.kind() == Kind::Cutoff;
@@ -160,13 +168,22 @@ impl Forecast {
 }
 
 /// A balance that moves away from a limit is never refused for it.
-fn beyond_limit(accounts: &HashMap<String, Account>, posting: &v1::Posting, before: Range) -> Option<String> {
+fn beyond_limit(
+    accounts: &HashMap<String, Account>,
+    posting: &v1::Posting,
+    before: Range,
+    default_floor: Option<i64>,
+) -> Option<String> {
     let account = accounts.get(&posting.account)?;
-    let (limit, after) = (account.limits.get(&posting.currency)?, account.balances.get(&posting.currency)?);
-    let under =
-        limit.floor.filter(|_| after.lowest < before.lowest).map(|floor| i128::from(floor) - after.lowest);
-    let over = limit
-        .ceiling
+    let after = account.balances.get(&posting.currency)?;
+    let under = account
+        .floor(&posting.currency, default_floor)
+        .filter(|_| after.lowest < before.lowest)
+        .map(|floor| i128::from(floor) - after.lowest);
+    let over = account
+        .limits
+        .get(&posting.currency)
+        .and_then(|limit| limit.ceiling)
         .filter(|_| after.highest > before.highest)
         .map(|ceiling| after.highest - i128::from(ceiling));
     let by = under.max(over).filter(|by| *by > 0)?;

@@ -148,9 +148,11 @@ pub(super) async fn list(
     for (number, epoch) in (1..).zip(epochs) {
         let (mut booked, decisions) = (Listed::new(), decided(epoch.source.owner));
         survey(client, &epoch.groups, &listed, async |mut request, journal, judge| {
-            for Line { old, verdict, .. } in request.extract_if(.., |line| is_repeated(&line.old.entry)) {
+            for Line { old, verdict, is_production, .. } in
+                request.extract_if(.., |line| is_repeated(&line.old.entry))
+            {
                 if old.salvaged.evidence != Evidence::Refused && verdict.now != Now::Present {
-                    repeats.add(&old.salvaged.journal, &old.entry);
+                    repeats.add(&old.salvaged.journal, &old.entry, is_production);
                 }
             }
             for Line { old, verdict, .. } in &mut request {
@@ -169,6 +171,7 @@ pub(super) async fn list(
                 let journal = &present.settings;
                 let prediction = predictions.entry(journal.name.clone()).or_default();
                 prediction.forecast.needs_declarations = journal.accounts() == v1::AccountsRule::Declared;
+                prediction.forecast.default_floor = journal.production.then_some(0);
                 prediction.forecast.ignores_limits |=
                     judge.has_settlements(&journal.name) || present.has_booked_a_refusal();
                 prediction.read_accounts(client, &journal.name, &request).await?;

@@ -11,6 +11,9 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::settlement::Stage;
 
+/// A production journal refuses a seal while the recovery is open, and the recovery stays open until the lost seal is repeated.
+const DURING_RECOVERY: &str = " --anyway=open-recovery --reason 'repeats a seal of the lost history'";
+
 /// A command to repeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repeat {
@@ -47,7 +50,7 @@ fn flag(name: &str, text: &str) -> String {
 
 impl Repeats {
     /// Notes a lost entry. Of several for the same step, the first counts: it is the most certain.
-    pub(super) fn add(&mut self, journal: &str, entry: &v1::Entry) {
+    pub(super) fn add(&mut self, journal: &str, entry: &v1::Entry, is_production: bool) {
         let (turn, command, advice) = match &entry.body {
             Some(Body::Settlement(lost)) => {
                 let (session, currency) = (lost.session, &lost.currency);
@@ -94,7 +97,11 @@ impl Repeats {
             }
             Some(Body::DaySeal(lost)) => (
                 Turn::Seal(lost.date.clone()),
-                format!("tercet day seal {} --journal {journal}", lost.date),
+                format!(
+                    "tercet day seal {} --journal {journal}{}",
+                    lost.date,
+                    if is_production { DURING_RECOVERY } else { "" }
+                ),
                 format!(
                     "The seal with day hash {} is lost. If entries of that date were lost, too, restore them first; the hash \
                      will differ, and whoever has the old one must be told",
@@ -121,6 +128,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_seal_of_a_production_journal_overrides_the_open_recovery() {
+        let seal = v1::DaySeal { date: "2026-01-05".into(), ..Default::default() };
+        let mut repeats = Repeats::default();
+        repeats.add(
+            "j",
+            &v1::Entry { body: Some(Body::DaySeal(Box::new(seal))), ..Default::default() },
+            true,
+        );
+        let command = &repeats.iter().next().unwrap().command;
+        assert!(
+            command.starts_with("tercet day seal 2026-01-05 --journal j --anyway=open-recovery --reason '"),
+            "{command}"
+        );
+    }
+
+    #[test]
     fn each_lost_step_is_one_command_in_its_order() {
         let settlement = |session, stage: Stage, reference: &str| {
             let (currency, reference) = ("CNY".into(), reference.into());
@@ -139,7 +162,7 @@ mod tests {
         ] {
             let entry = v1::Entry { body: Some(body), ..Default::default() };
             assert!(is_repeated(&entry));
-            repeats.add("j", &entry);
+            repeats.add("j", &entry, false);
         }
         assert_eq!(
             repeats.iter().map(|repeat| repeat.command.as_str()).collect::<Vec<_>>(),
