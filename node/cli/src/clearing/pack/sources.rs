@@ -67,6 +67,8 @@ pub(super) struct Day {
     pub(super) holds: Option<Holds>,
     /// Whether an amendment in the pack has a rule of level 4, which the program of 0.3.0 cannot parse.
     pub(super) has_level_4_rules: bool,
+    /// Whether the pack has the amendment of a production journal, which the program of 0.4.0 cannot parse.
+    pub(super) has_production_amendment: bool,
 }
 
 fn read(dir: &Path, name: &str, most: u64) -> Result<Vec<u8>, PackError> {
@@ -113,6 +115,7 @@ impl Day {
             unproven_digits: labels.currencies.keys().cloned().collect(),
             holds: (labels.pack_version == VERSION_WITH_HOLDS).then(|| Holds::open(dir)).transpose()?,
             has_level_4_rules: false,
+            has_production_amendment: false,
             labels,
             seal,
             sealed_at_us,
@@ -132,7 +135,9 @@ impl Day {
 
     /// Follows the chain through the range, and notes the date's postings. Returns the currencies that amendments in the range add.
     fn scan_entries(&mut self, dir: &Path) -> Result<Vec<CurrencySpec>, PackError> {
-        let Self { record, rows, movements, labels, holds, has_level_4_rules, .. } = self;
+        let Self {
+            record, rows, movements, labels, holds, has_level_4_rules, has_production_amendment, ..
+        } = self;
         let failed = |error| PackError::of_io(ENTRIES, error);
         let mut file = BufReader::with_capacity(1 << 20, File::open(dir.join(ENTRIES)).map_err(failed)?);
         let row_at: HashMap<(&str, [u8; 3]), usize> =
@@ -157,6 +162,7 @@ impl Day {
                 && let Some(BodyView::Amendment(amendment)) = hashed.entry.extras().body
             {
                 amended.extend(amendment.currencies().filter(|_| hashed.is_booked));
+                *has_production_amendment |= amendment.production;
                 *has_level_4_rules |= amendment.unique_references
                     || amendment.settle_by_account
                     || amendment.hold_timeout_seconds.is_some()

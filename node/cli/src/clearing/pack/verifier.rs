@@ -25,7 +25,10 @@ pub(super) struct Needs {
 
 impl Needs {
     pub(super) fn of_day(day: &Day) -> Self {
-        let cause = if day.has_level_4_rules {
+        let release = if day.has_production_amendment { "0.5.0" } else { "0.4.0" };
+        let cause = if day.has_production_amendment {
+            Some("has the amendment that makes a production journal")
+        } else if day.has_level_4_rules {
             Some("has an amendment that turns on a rule of level 4")
         } else {
             day.holds
@@ -34,7 +37,7 @@ impl Needs {
         };
         let note = cause.map(|cause| {
             format!(
-                "{NOTE_BEGINNING} {}, with day hash {}, needs\nverify_day.py or `tercet pack verify` of Tercet 0.4.0 or later.\n\
+                "{NOTE_BEGINNING} {}, with day hash {}, needs\nverify_day.py or `tercet pack verify` of Tercet {release} or later.\n\
                  It {cause}.\n\n\
                  An older verifier may reject it with words such as \"day.json does not say what day.bin says\", although nothing was changed.\n\
                  Take the newer verifier from a source that you trust; `tercet pack script` prints it. Only its verdict counts: this note\n\
@@ -45,7 +48,7 @@ impl Needs {
         });
         Self {
             pack_version: day.labels.pack_version,
-            release: if note.is_some() { "0.4.0" } else { "0.3.0" },
+            release: if note.is_some() { release } else { "0.3.0" },
             note,
         }
     }
