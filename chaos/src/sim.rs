@@ -34,6 +34,7 @@ mod house;
 pub mod invariants;
 mod known_facts;
 mod known_keys;
+mod local;
 mod members;
 pub mod net;
 pub mod node;

@@ -129,6 +129,7 @@ mutants! {
     SnapshotsBelieved "snapshots-believed": "salvage believes recorded ends that the logs contradict",
     ForkDismissed "fork-dismissed": "what a resumed snapshot has acknowledged counts as written by a replaced leader",
     ClosedForGood "closed-for-good": "a closed history ignores later evidence",
+    RecoveryUndoubted "recovery-undoubted": "a production journal ends sessions and dates during an open recovery",
     SentOutPassedOver "sent-out-passed-over": "salvage passes over a payment without a receipt that a settlement has instructed",
     ChangesForgotten "changes-forgotten": "salvage ignores lost changes to the cluster",
     OnlyNewestHistory "only-newest-history": "a recovery counts as over when its newest history is closed",

@@ -278,7 +278,7 @@ pub(super) struct Way {
 }
 
 impl Desk {
-    fn new(replica: Arc<Replica>, net: &Net, witness: &Arc<Witness>, hops: u32) -> Self {
+    pub(super) fn new(replica: Arc<Replica>, net: &Net, witness: &Arc<Witness>, hops: u32) -> Self {
         let (node, is_answered) = (replica.id(), AtomicBool::new(false));
         let way = Way { node, net: net.clone(), witness: witness.clone(), is_answered };
         Self { replica, caller: Caller { hops, author: None }, way }
@@ -425,7 +425,7 @@ fn journal(desk: Desk, request: v1::GetJournalRequest) -> Answer<v1::Journal> {
     async move { read::get_journal(&desk.replica, &desk.way, &desk.asker(), &request).await }.boxed()
 }
 
-fn answered(desk: Desk, question: Question) -> Answer<question::Answer> {
+pub(super) fn answered(desk: Desk, question: Question) -> Answer<question::Answer> {
     async move { answer(&question, &desk.replica, &desk.way, &desk.asker()).await }.boxed()
 }
 

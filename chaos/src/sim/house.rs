@@ -7,6 +7,7 @@
 //! | `connection` | a program's calls to the cluster, and its death |
 //! | `opening`, `paying`, `settling`, `delivering` | what the house and its programs do |
 //! | `holding` | payments in two phases, and what the banks expect of their holds |
+//! | `production` | the waivers of a production journal, and the days that follow by a calendar |
 //! | `intruder` | what the writer tries |
 //! | `banks`, `central_bank`, `waterfall` | the oracle |
 //!
@@ -20,6 +21,7 @@ mod holding;
 mod intruder;
 pub(super) mod opening;
 pub(super) mod paying;
+mod production;
 mod script;
 mod settling;
 mod waterfall;
@@ -120,6 +122,14 @@ impl House<'_> {
         };
         futures::future::try_join_all(left.iter_mut().map(|machine| self.deliver_the_rest(machine))).await?;
         Box::pin(self.wait_for_ends(&self.holds.take())).await?;
+        if self.script.is_production {
+            self.count("production journals");
+            Box::pin(self.check_waivers()).await?;
+            // After a takeover, the recovery may still be open.
+            if takeover.is_none() {
+                Box::pin(self.follow_calendar()).await?;
+            }
+        }
         self.banks.borrow().check_credits()
     }
 
@@ -200,6 +210,7 @@ pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallie
     let root = tempfile::tempdir()?;
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x0068_6f75_7365);
     let script = Script::draw(&mut rng);
+    let script = if seed.is_multiple_of(2) { script.in_production() } else { script };
     let takeover = (!script.last_payments.is_empty()).then(|| TakeoverPlan {
         city: City::Dead,
         after_ms: rng.random_range(0..600),

@@ -6,6 +6,7 @@
 //! | `story` | what happens to the machines |
 //! | `operator`, `salvaging` | what the operator does at each stage of the guide |
 //! | `copies` | the old directories, and the operator's copies of them |
+//! | `production` | a timer that tries to end the sessions and dates of a production journal |
 //! | `clients` | the payments, and the oracle |
 //!
 //! Invariant: the oracle knows only what the clients were told, and which disks the operator has not been given yet.
@@ -13,6 +14,7 @@
 mod clients;
 mod copies;
 mod operator;
+mod production;
 mod salvaging;
 mod script;
 mod story;
@@ -40,7 +42,7 @@ use super::{Tallied, panics, simulate};
 
 /// The mutants that only this simulation can find.
 #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 9] = [
+pub(super) const MUTANTS: [Mutant; 10] = [
     Mutant::EndsIgnored,
     Mutant::SurvivorBelieved,
     Mutant::SnapshotsBelieved,
@@ -48,6 +50,7 @@ pub(super) const MUTANTS: [Mutant; 9] = [
     Mutant::ClosedForGood,
     Mutant::SentOutPassedOver,
     Mutant::ChangesForgotten,
+    Mutant::RecoveryUndoubted,
     Mutant::OnlyNewestHistory,
     Mutant::FormerDirectoryCounts,
 ];
@@ -150,6 +153,14 @@ mod tests {
         assert_recovers(
             Script { has_second_disaster: true, ..Script::plain(Mishap::None) },
             Mutant::OnlyNewestHistory,
+        );
+    }
+
+    #[test]
+    fn a_production_journal_ends_nothing_until_its_lost_session_is_salvaged() {
+        assert_recovers(
+            Script { is_production: true, instructs: true, ..Script::plain(Mishap::None) },
+            Mutant::RecoveryUndoubted,
         );
     }
 

@@ -15,14 +15,15 @@ use tercet_proto::client::{ClientError, Found, Statement};
 use tercet_proto::reason::{Outcome, Reason, Retry};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_replica::requests::find;
 use tercet_replica::requests::question::Asks;
-use tercet_replica::requests::{entries, find, statement};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::House;
 use crate::sim::client::{Answer, Desk, SimLedger, appended_by, made};
 use crate::sim::cluster::Cluster;
+use crate::sim::local::{first_topology, read_all, topology_at, whole_statement};
 use crate::sim::node::SimNode;
 use crate::workload::Ledger;
 
@@ -112,14 +113,11 @@ impl Connection {
     /// One that is never killed. `client` chooses the node that it asks first.
     pub(in crate::sim) fn new(cluster: &Cluster, author: &str, client: u32) -> Self {
         let common = &cluster.common;
-        let mut topology = common.topology.to_info();
-        topology.nodes.retain(|node| common.voters.contains(&node.id));
-        topology.level = tercet_replica::level::SPOKEN.into();
         Self {
             ledger: cluster.ledger(client, PATIENCE),
             nodes: common.voters.iter().filter_map(|id| cluster.node(*id).cloned()).collect(),
             author: author.into(),
-            topology,
+            topology: first_topology(common),
             life: AtomicI64::new(-1),
             killed: Notify::new(),
             nonce: AtomicU64::new(0),
@@ -186,31 +184,6 @@ impl Connection {
     }
 }
 
-fn read_all(desk: Desk, request: v1::ReadRequest) -> Answer<Vec<v1::StoredEntry>> {
-    async move {
-        let (mut feed, mut all) =
-            (entries::read(&desk.replica, &desk.way, desk.asker(), &request).await?, Vec::new());
-        while let Some(message) = feed.next().await {
-            all.extend(message?.0.entries);
-        }
-        Ok(all)
-    }
-    .boxed()
-}
-
-fn whole_statement(desk: Desk, request: v1::GetStatementRequest) -> Answer<Statement> {
-    async move {
-        let mut steps = statement::get_statement(&desk.replica, &desk.way, desk.asker(), &request).await?;
-        let mut whole = Statement::default();
-        while let Some(step) = steps.next().await {
-            let (part, _room) = step?;
-            whole.lines.extend(part.lines);
-        }
-        Ok(whole)
-    }
-    .boxed()
-}
-
 fn find_all(desk: Desk, request: v1::FindEntriesRequest) -> Answer<Found> {
     async move {
         let mut steps = find::find_entries(&desk.replica, &desk.way, desk.asker(), &request).await?;
@@ -227,7 +200,12 @@ fn find_all(desk: Desk, request: v1::FindEntriesRequest) -> Answer<Found> {
 
 impl Journals for Connection {
     fn topology(&self) -> Reply<'_, v1::TopologyInfo> {
-        future::ok(self.topology.clone()).boxed()
+        let first = self.topology.clone();
+        future::ok(match self.leader(0).and_then(|node| node.desk()) {
+            Some((_, replica)) => topology_at(&replica, first),
+            None => first,
+        })
+        .boxed()
     }
 
     fn access(&self) -> Reply<'_, v1::AccessTable> {

@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 
 use serde_json::json;
+use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_clearing::records::{self, CLAIM, SHARE};
 use tercet_clearing::settle::{self, Order, RepayOrder};
 use tercet_proto::v1;
@@ -41,6 +42,7 @@ impl House<'_> {
             let step = key(self.any(&["step-1", "step-2", "step-3"]));
             let entries = match self.draw(8) {
                 0 => forged_cover(&step, bank, currency),
+                1 if attempt.is_multiple_of(2) => vec![entry(format!("{step} "), Kind::Note)],
                 1 => vec![entry(step, Kind::Note)],
                 2 => vec![entry(key(self.any(&["prepared", "final-1", "step-1-part-1"])), Kind::Note)],
                 3 => vec![entry(records::session_end_key(session), Kind::Note)],
@@ -67,7 +69,8 @@ impl House<'_> {
                 journal: JOURNAL.into(),
                 session,
                 currencies: vec![currency.into()],
-                anyway: true,
+                anyway: !self.script.is_production,
+                overrides: Overrides::vouching(&[Doubt::NoRemoteSite, Doubt::PayeeInDefault], "forged"),
                 ..Default::default()
             };
             let late = RepayOrder {

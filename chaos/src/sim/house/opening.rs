@@ -17,8 +17,6 @@ use crate::sim::cluster::Unmet;
 
 /// The house's name at the central bank.
 pub(super) const HOUSE: &str = "HOUSCNBJ";
-/// No bank's payments come near it.
-const CAP: i64 = 100_000_000;
 
 pub(in crate::sim) fn entry(key: String, kind: Kind) -> v1::Entry {
     v1::Entry { key, kind: kind.into(), business_date: DATE.into(), ..Default::default() }
@@ -52,6 +50,11 @@ pub(in crate::sim) fn rule(account: &str, participant: &str, role: Role) -> v1::
     }
 }
 
+/// A floor that no bank's payments come near.
+pub(in crate::sim) fn wide_cap(currency: &str) -> v1::Limit {
+    v1::Limit { currency: currency.into(), floor: Some(-100_000_000), ceiling: None }
+}
+
 impl House<'_> {
     pub(super) async fn open(&self) -> Result<(), Unmet> {
         let script = &self.script;
@@ -60,8 +63,13 @@ impl House<'_> {
             .net
             .access()
             .send_replace(Some(Arc::new(Table::read(ACCESS).map_err(|why| why.to_string())?)));
-        let accounts =
-            if script.has_declared_accounts() { v1::AccountsRule::Declared } else { v1::AccountsRule::Free };
+        let accounts = if script.is_production {
+            v1::AccountsRule::DeclaredForProduction
+        } else if script.has_declared_accounts() {
+            v1::AccountsRule::Declared
+        } else {
+            v1::AccountsRule::Free
+        };
         let journal = v1::CreateJournalRequest {
             name: JOURNAL.into(),
             currencies: script
@@ -71,14 +79,16 @@ impl House<'_> {
                 .collect(),
             business_date: DATE.into(),
             accounts: accounts.into(),
+            production: script.is_production,
             days: v1::DaysRule::Sessions.into(),
             ..Default::default()
         };
+        // A production journal has these rules without being asked.
         let amendment = v1::Amendment {
-            session_caps: true,
+            session_caps: !script.is_production,
             hold_timeout_seconds: Some(script.hold_timeout_seconds),
-            unique_references: script.has_unique_references,
-            settle_by_account: script.settles_by_account,
+            unique_references: script.has_unique_references && !script.is_production,
+            settle_by_account: script.settles_by_account && !script.is_production,
             ..Default::default()
         };
         let amend = v1::Entry {
@@ -125,11 +135,9 @@ impl House<'_> {
             rule("fund-paid-in", "", Role::Internal),
             frozen(rule(&reservation(FUND), "", Role::Internal)),
         ];
-        let cap =
-            |currency: &&str| v1::Limit { currency: (*currency).into(), floor: Some(-CAP), ceiling: None };
         for bank in BANKS {
             for account in self.script.accounts_of(bank) {
-                let limits = self.script.currencies.iter().map(cap).collect();
+                let limits = self.script.currencies.iter().copied().map(wide_cap).collect();
                 rules.push(v1::AccountRule { limits, ..rule(&account, bank, Role::Position) });
             }
             rules.push(frozen(rule(&Tie::Alias.account(&alias_of(bank), bank), bank, Role::Internal)));

@@ -46,7 +46,11 @@ impl House<'_> {
             std::fs::create_dir(&inbox)
                 .and_then(|()| in_files.iter().try_for_each(write))
                 .map_err(|error| error.to_string())?;
-            let order = import::Order { paths: vec![inbox], ..Default::default() };
+            let order = import::Order {
+                paths: vec![inbox],
+                any_sender: self.script.is_production,
+                ..Default::default()
+            };
             let importers = (0..2).filter(|_| !in_files.is_empty()).map(|_| self.import(&order, &in_files));
             try_join!(
                 try_join_all(of_channel(0).map(|payment| self.send(payment))),

@@ -100,6 +100,7 @@ pub(super) struct Session {
 
 #[derive(Debug)]
 pub(super) struct Script {
+    pub(super) is_production: bool,
     pub(super) has_unique_references: bool,
     pub(super) settles_by_account: bool,
     pub(super) currencies: &'static [&'static str],
@@ -131,6 +132,7 @@ pub(super) fn alias_of(bank: &str) -> String {
 impl Script {
     pub(super) fn draw(rng: &mut SmallRng) -> Self {
         let mut script = Self {
+            is_production: false,
             has_unique_references: rng.random_ratio(2, 3),
             settles_by_account: rng.random(),
             currencies: pick(rng, [&["CNY"][..], &["CNY", "USD"]]),
@@ -158,9 +160,14 @@ impl Script {
         script
     }
 
+    /// The same day in a production journal.
+    pub(super) fn in_production(self) -> Self {
+        Self { is_production: true, has_unique_references: true, settles_by_account: true, ..self }
+    }
+
     /// Without unique references, only declared accounts keep programs from posting to an alias.
     pub(super) const fn has_declared_accounts(&self) -> bool {
-        !self.has_unique_references
+        self.is_production || !self.has_unique_references
     }
 
     /// A bank's POSITION accounts.

@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use futures::future::{try_join, try_join_all};
 use futures::join;
+use tercet_clearing::overrides::Finding;
 use tercet_clearing::settle::{self, CoverOrder, Order, RepayOrder};
-use tercet_clearing::{Failure, FailureKind};
+use tercet_clearing::{Context, Failure, FailureKind};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
@@ -59,6 +60,34 @@ impl House<'_> {
             currencies: currency.map(str::to_owned).into_iter().collect(),
             instructions: Some(self.path(&format!("instructions-{operator}"))),
             ..Default::default()
+        }
+    }
+
+    /// Adds the override that a refusal asks for: in a production journal, only the doubt that it names. False: there is none to add.
+    fn add_override(&self, order: &mut Order, failure: &Failure) -> bool {
+        if !self.script.is_production {
+            return failure.kind == FailureKind::Refused && !std::mem::replace(&mut order.anyway, true);
+        }
+        let named = failure.refusal.as_deref().and_then(Finding::behind);
+        let Some(finding) = named.filter(|it| !order.overrides.allows(it.doubt)) else { return false };
+        order.overrides.doubts.push(finding.doubt);
+        order.overrides.reason = "the board has decided".into();
+        self.count("doubts overridden");
+        true
+    }
+
+    /// Runs a command, and again with each override that it asks for.
+    async fn insist<T>(
+        &self,
+        operator: usize,
+        mut order: Order,
+        work: impl AsyncFn(Context<'_>, &Order) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        loop {
+            let ended = self.command(OPERATORS[operator], async |context| work(context, &order).await).await;
+            if !ended.as_ref().is_err_and(|failure| self.add_override(&mut order, failure)) {
+                return ended;
+            }
         }
     }
 
@@ -223,11 +252,13 @@ impl House<'_> {
     async fn cover(&self, operator: usize, failed: &Transfer, begun_after: u64) -> Result<(), Unmet> {
         let mut covered = self.try_to_cover(operator, failed).await;
         if covered.as_ref().is_err_and(is_settled_already) {
-            let order =
-                Order { anyway: true, ..self.order(operator, failed.session, Some(&failed.currency)) };
+            let order = Order {
+                anyway: !self.script.is_production,
+                ..self.order(operator, failed.session, Some(&failed.currency))
+            };
             let reference = format!("RTGS-{}", failed.session);
-            let retracted = self.command(OPERATORS[operator], async |context| {
-                settle::correct(context, &order, Stage::Retracted, &reference).await
+            let retracted = self.insist(operator, order, async |context, order| {
+                settle::correct(context, order, Stage::Retracted, &reference).await
             });
             retracted.await.map_err(blocked("settle retract"))?;
             self.count("retractions");
@@ -298,13 +329,15 @@ impl House<'_> {
             ..awaited
         };
         let args = repay_order(&quoted);
-        for anyway in [false, true] {
-            let order = Order { anyway, ..self.order(1, other.session, Some(&other.currency)) };
+        let mut order = self.order(1, other.session, Some(&other.currency));
+        loop {
             let tried =
                 self.command(OPERATORS[1], async |context| settle::repay(context, &order, &args).await).await;
             // The operator overrides other risks as usual, but stops at one that names the reference.
             let overrides = tried.is_err_and(|failure| {
-                failure.message.contains("--anyway") && !failure.message.contains(&args.reference)
+                failure.message.contains("--anyway")
+                    && !failure.message.contains(&args.reference)
+                    && self.add_override(&mut order, &failure)
             });
             if !overrides {
                 break;
@@ -318,18 +351,12 @@ impl House<'_> {
     }
 
     async fn repay(&self, operator: usize, failed: &Transfer, args: &RepayOrder) -> Result<(), Unmet> {
-        let mut order = self.order(operator, failed.session, Some(&failed.currency));
+        let order = self.order(operator, failed.session, Some(&failed.currency));
         self.pause(40).await;
-        loop {
-            match self
-                .command(OPERATORS[operator], async |context| settle::repay(context, &order, args).await)
-                .await
-            {
-                // A survivor may be a defaulter of the other session. The house pays it all the same.
-                Err(failure) if failure.kind == FailureKind::Refused && !order.anyway => order.anyway = true,
-                repaid => break repaid.map(drop).map_err(blocked("settle repay"))?,
-            }
-        }
+        // A survivor may be a defaulter of the other session. The house pays it all the same.
+        let repaid =
+            self.insist(operator, order, async |context, order| settle::repay(context, order, args).await);
+        repaid.await.map_err(blocked("settle repay"))?;
         self.instruct()?;
         self.central_bank.borrow_mut().execute()
     }

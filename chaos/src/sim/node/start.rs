@@ -28,6 +28,7 @@ use super::{EPOCH_US, Life, SimNode, State, mix};
 use crate::sim::carrier::SimCarrier;
 use crate::sim::disk::{Durable, PacedDisk, drive};
 use crate::sim::folder::{Directory, WatchedFolder};
+use crate::sim::local::install_assessor;
 use crate::sim::net::Door;
 use crate::sim::standing::Standings;
 use crate::sim::variation::Variation;
@@ -97,6 +98,7 @@ impl SimNode {
     /// Makes the node reachable, starts its maintenance tasks, and follows the state of its group.
     fn serve(&self, scope: &Arc<Scope>, replica: &Arc<Replica>) {
         replica.follow_access(self.common.net.access().subscribe());
+        install_assessor(replica, &self.common);
         let door = Door { scope: scope.clone(), replica: replica.clone() };
         self.common.net.open(self.id, door);
         for group in self.common.groups() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use rand::Rng;
 use tercet_clearing::ends::close_entry;
+use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_clearing::{Context, Journals, once, settle};
 use tercet_ledger::ledger::Command;
 use tercet_proto::v1;
@@ -20,7 +21,7 @@ use tokio::time::timeout;
 use super::{Recovery, blocked};
 use crate::sim::cluster::Unmet;
 use crate::sim::house::connection::ACCESS;
-use crate::sim::house::opening::{entry, postings, rule};
+use crate::sim::house::opening::{entry, postings, rule, wide_cap};
 
 /// The journals for ordinary payments. With two groups, each has one.
 pub(super) const JOURNALS: [&str; 2] = ["first", "second"];
@@ -81,7 +82,7 @@ impl Recovery<'_> {
                 body: Some(Body::Amendment(Box::new(amendment))),
                 ..entry("rules".into(), Kind::Amendment)
             };
-            let request = v1::CreateJournalRequest {
+            let mut request = v1::CreateJournalRequest {
                 name: name.into(),
                 currencies: vec![v1::Currency { code: "CNY".into(), digits: Some(2) }],
                 business_date: amend.business_date.clone(),
@@ -89,14 +90,16 @@ impl Recovery<'_> {
                 default_class: DurabilityClass::City.into(),
                 ..Default::default()
             };
+            if self.script.is_production && name == NETTED {
+                request.set_accounts(v1::AccountsRule::DeclaredForProduction);
+            }
             connection.create_journal(request).await.map_err(blocked("creating a journal"))?;
             once::append(&connection, name, amend).await.map_err(blocked("amending a journal"))?;
         }
-        for rule in BANKS.map(|bank| rule(bank, bank, Role::Position)).into_iter().chain([rule(
-            "settlement",
-            "HOUSCNBJ",
-            Role::Settlement,
-        )]) {
+        let limits = Vec::from_iter(self.script.is_production.then(|| wide_cap("CNY")));
+        let banks =
+            BANKS.map(|bank| v1::AccountRule { limits: limits.clone(), ..rule(bank, bank, Role::Position) });
+        for rule in banks.into_iter().chain([rule("settlement", "HOUSCNBJ", Role::Settlement)]) {
             let declare = v1::Entry {
                 body: Some(Body::Account(Box::new(rule.clone()))),
                 ..entry(rule.account, Kind::Account)
@@ -196,7 +199,13 @@ impl Recovery<'_> {
 
     pub(super) async fn prepare(&self) -> Result<(), Unmet> {
         let connection = self.connect();
-        let order = settle::Order { journal: NETTED.into(), session: 1, anyway: true, ..Default::default() };
+        let order = settle::Order {
+            journal: NETTED.into(),
+            session: 1,
+            anyway: !self.script.is_production,
+            overrides: Overrides::vouching(&[Doubt::NoRemoteSite], "the central bank closes soon"),
+            ..Default::default()
+        };
         let prepared =
             Box::pin(settle::prepare(Context { journals: &connection, host: &connection }, &order)).await;
         prepared.map(drop).map_err(blocked("settle prepare"))

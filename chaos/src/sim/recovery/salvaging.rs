@@ -49,6 +49,7 @@ impl Output for Terminal<'_> {
 impl Recovery<'_> {
     /// Returns false if the guide has nothing left to do.
     pub(super) async fn take_salvage_step(&mut self, all: &[Abandoned]) -> Result<bool, Unmet> {
+        Box::pin(self.try_endings(all)).await?;
         let order = match next(all, &at_hand(&self.copies.open(all)), false) {
             None => return Ok(false),
             Some(Next::Salvage) => Order::default(),

@@ -52,7 +52,8 @@ impl Recovery<'_> {
             }
             self.follow(Goal::Finished).await?;
         }
-        self.check(Some("the recovery is finished with all disks")).await
+        self.check(Some("the recovery is finished with all disks")).await?;
+        Box::pin(self.end_day()).await
     }
 
     fn kill(&self, nodes: &[u64]) -> Result<(), Unmet> {

@@ -62,6 +62,8 @@ pub(super) enum Legs {
 /// Events, and the journal that they happen in.
 #[derive(Debug, Clone)]
 pub(super) struct Sequence {
+    /// It implies unique references.
+    pub(super) is_production: bool,
     pub(super) has_unique_references: bool,
     pub(super) legs: Legs,
     pub(super) events: Vec<Event>,
@@ -73,8 +75,19 @@ impl Sequence {
         let unique = Legs::value_variants().iter().map(|legs| (true, *legs));
         let kinds = unique.chain([(false, Legs::Two), (false, Legs::PayeeFee)]);
         kinds
-            .map(|(has_unique_references, legs)| Self { has_unique_references, legs, events: Vec::new() })
+            .map(|(has_unique_references, legs)| Self {
+                is_production: false,
+                has_unique_references,
+                legs,
+                events: Vec::new(),
+            })
             .collect()
+    }
+
+    /// One for each kind of production journal.
+    pub(super) fn empty_production_ones() -> Vec<Self> {
+        let unique = Self::empty_ones().into_iter().filter(|empty| empty.has_unique_references);
+        unique.map(|empty| Self { is_production: true, ..empty }).collect()
     }
 
     /// Whether its kind of journal gets the longer sequences that begin with a hold and a POST.
@@ -93,7 +106,14 @@ fn name(value: &impl ValueEnum) -> String {
 
 impl fmt::Display for Sequence {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} {}", if self.has_unique_references { "unique" } else { "plain" }, name(&self.legs))?;
+        let journal = if self.is_production {
+            "production"
+        } else if self.has_unique_references {
+            "unique"
+        } else {
+            "plain"
+        };
+        write!(out, "{journal} {}", name(&self.legs))?;
         self.events.iter().try_for_each(|event| write!(out, " {}", name(event)))
     }
 }
@@ -102,13 +122,14 @@ impl FromStr for Sequence {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let [journal @ ("unique" | "plain"), legs, events @ ..] =
+        let [journal @ ("production" | "unique" | "plain"), legs, events @ ..] =
             &Vec::from_iter(text.split_whitespace())[..]
         else {
             return Err("a sequence is written like this: unique payer-fee hold post return-file".to_owned());
         };
         Ok(Self {
-            has_unique_references: *journal == "unique",
+            is_production: *journal == "production",
+            has_unique_references: *journal != "plain",
             legs: ValueEnum::from_str(legs, false)?,
             events: events.iter().map(|event| ValueEnum::from_str(event, false)).collect::<Result<_, _>>()?,
         })

@@ -13,6 +13,7 @@ use tercet_ledger::ledger::{
     Command, EntryOutcome, HeldReturn, IndexFault, KeyIndex, Ledger, Outcome, Pair, PreparedCommand,
     ProposalBuilder, ProposalHeader,
 };
+use tercet_ledger::records::PRODUCTION;
 use tercet_proto::canonical::{EntryHasher, JournalSettings};
 use tercet_proto::client::{ClientError, Found, Statement};
 use tercet_proto::reason::Reason;
@@ -260,7 +261,22 @@ impl Journals for Memory {
             state.apply(&PreparedCommand::new(&Command::CreateJournal(JournalSettings::from_request(
                 &request,
             )?))?)?;
-            state.name = request.name;
+            state.name.clone_from(&request.name);
+            if request.production {
+                let amendment = v1::Amendment { production: true, ..Default::default() };
+                let first = v1::Entry {
+                    key: PRODUCTION.into(),
+                    kind: Kind::Amendment.into(),
+                    business_date: request.business_date,
+                    body: Some(Body::Amendment(amendment.into())),
+                    ..Default::default()
+                };
+                state.append(v1::AppendRequest {
+                    journal: request.name,
+                    entries: vec![first],
+                    ..Default::default()
+                })?;
+            }
             state.journal()
         })
     }

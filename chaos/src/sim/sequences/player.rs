@@ -22,7 +22,7 @@ use super::Played;
 use super::events::{Event, Legs, Sequence};
 use super::files::{self, A, AMOUNT, B, C, CUSTOMER, D, SWITCH, UETR};
 use super::oracle::{Answer, Instruction, Oracle, fee_on};
-use crate::sim::house::opening::postings;
+use crate::sim::house::opening::{postings, wide_cap};
 use crate::sim::house::paying::Lines;
 
 const DATES: [&str; 3] = ["2026-01-05", "2026-01-06", "2026-01-07"];
@@ -108,17 +108,21 @@ impl<'a> Player<'a> {
 
     /// Makes the journal as the manual advises.
     async fn open(&self) -> Step {
+        let production = self.sequence.is_production;
+        let accounts =
+            if production { v1::AccountsRule::DeclaredForProduction } else { v1::AccountsRule::Declared };
         let journal = v1::CreateJournalRequest {
             name: self.journal.to_owned(),
             currencies: vec![v1::Currency { code: "CNY".into(), digits: Some(2) }],
             business_date: DATES[0].into(),
-            accounts: v1::AccountsRule::Declared.into(),
+            accounts: accounts.into(),
+            production,
             days: v1::DaysRule::Sessions.into(),
             ..Default::default()
         };
         self.context.journals.create_journal(journal).await.map_err(failed)?;
         let amendment = v1::Amendment {
-            unique_references: self.sequence.has_unique_references,
+            unique_references: self.sequence.has_unique_references && !production,
             hold_timeout_seconds: HOLD_TIMEOUT.as_secs().try_into().ok(),
             ..Default::default()
         };
@@ -130,7 +134,9 @@ impl<'a> Player<'a> {
         let declare = |account: &str, participant: &str, role: Role| {
             let (account, participant) = (account.to_owned(), participant.to_owned());
             let entry = self.entry(&account, Kind::Account);
-            let rule = v1::AccountRule { account, participant, role: role.into(), ..Default::default() };
+            let limits = Vec::from_iter((production && role == Role::Position).then(|| wide_cap("CNY")));
+            let rule =
+                v1::AccountRule { account, participant, limits, role: role.into(), ..Default::default() };
             v1::Entry { body: Some(Body::Account(rule.into())), ..entry }
         };
         let banks = [A, B, C, D, SWITCH].map(|bank| declare(bank, bank, Role::Position));
@@ -148,6 +154,9 @@ impl<'a> Player<'a> {
         if let Some(text) = files::file_of(event, &label, DATES[self.day]) {
             let path = self.folder.join("inbox").join(&label);
             std::fs::write(&path, text).map_err(failed)?;
+            if self.sequence.is_production && event == Event::Row {
+                std::fs::write(path.with_extension("done"), "").map_err(failed)?;
+            }
             self.inbox.insert(label, (event, self.day));
             return self.import(path).await;
         }
@@ -289,7 +298,12 @@ impl<'a> Player<'a> {
 
     async fn import(&mut self, path: PathBuf) -> Step {
         let expected = if path.is_dir() { self.inbox.len() } else { 1 };
-        let order = import::Order { paths: vec![path], payload: Some(Payload::Full), ..Default::default() };
+        let order = import::Order {
+            paths: vec![path],
+            payload: Some(Payload::Full),
+            any_sender: self.sequence.is_production,
+            ..Default::default()
+        };
         let mut lines = Lines::default();
         let import = Import::list(self.context.host, &order).map_err(failed)?;
         Box::pin(import.run(self.context, self.journal, &mut lines)).await.map_err(failed)?;
@@ -329,6 +343,12 @@ impl<'a> Player<'a> {
         let request = v1::ReadRequest { journal: journal.clone(), from_seq: 1, ..Default::default() };
         let entries: Vec<_> = journals.read(request).try_collect().await.map_err(failed)?;
         let booked = || entries.iter().filter(|it| it.refused.is_none()).flat_map(|it| &it.entry);
+        if let Some(waiver) = booked().find(|entry| entry.key.starts_with("tercet-waiver-")) {
+            return Err(format!(
+                "waivers: nobody has asked for {}",
+                String::from_utf8_lossy(&waiver.payload)
+            ));
+        }
         self.oracle.check_balances(legs, |bank| {
             let postings = booked().filter(|it| it.kind() != Kind::Hold).flat_map(|it| &it.postings);
             postings
@@ -340,6 +360,7 @@ impl<'a> Player<'a> {
         let order = deliver::Order {
             journal: journal.clone(),
             out: self.folder.join("outbox"),
+            begins: self.sequence.is_production,
             ..Default::default()
         };
         Box::pin(deliver::deliver(self.context, &order)).await.and_then(|it| it.ended).map_err(failed)?;

@@ -21,7 +21,7 @@ use crate::sim::client::{Answer, Desk, SimLedger};
 use crate::sim::node::SimNode;
 
 impl Connection {
-    fn leader(&self, group: u32) -> Option<&Arc<SimNode>> {
+    pub(super) fn leader(&self, group: u32) -> Option<&Arc<SimNode>> {
         let leading = self.nodes.iter().filter_map(|node| Some((node.group(group)?.leading_term()?, node)));
         leading.max_by_key(|(term, _)| *term).map(|(_, node)| node)
     }
