@@ -14,6 +14,8 @@ from kit import ROOT, TERCET
 PRINTED_BY = {
     "node/clearing/src/failure.rs": ["append", "import", "settle prepare"],
     "node/clearing/src/geo.rs": ["settle prepare", "settle cover", "settle repay"],
+    "node/clearing/src/overrides.rs": ["day cut", "day seal", "session close", "settle prepare"],
+    "node/cli/src/common/anyway.rs": ["day cut", "day seal", "session close", "settle prepare"],
     "node/cli/src/common/approvals.rs": ["takeover", "access apply"],
     "node/cli/src/common/drills": ["drill run", "restore drill"],
     "node/cli/src/common/frozen.rs": ["statement", "find"],
@@ -27,6 +29,7 @@ PRINTED_BY = {
     "node/cli/src/storage/lineage.rs": ["restore plan"],
     "node/cli/src/storage/replay.rs": ["backup verify", "restore plan"],
     "node/iso20022/src/table": ["import", "reconcile"],
+    "node/ledger/src/doubts.rs": ["day cut"],
     "node/recovery/src/guide": ["takeover"],
     "node/recovery": ["salvage"],
     "node/replica/src/succession": ["takeover"],
