@@ -335,6 +335,14 @@ class Calls(unittest.TestCase):
         # An echo that was not asked for belongs to another request.
         self.assertEqual(asked, [True, True, False, False])
 
+    def test_the_warnings_of_an_append_are_logged(self) -> None:
+        foreign = v1.AppendResponse(receipts=[v1.Receipt(journal="j", key="other")], warnings=["foreign"])
+        answers = [foreign, v1.AppendResponse(receipts=[v1.Receipt(journal="j", key="k")], warnings=["first", "second"])]
+        client = self.client(self.serve("Append", lambda *_: iter([answers.pop(0)])))
+        with self.assertLogs("tercet", "WARNING") as logged:
+            client.append("j", PAYMENT)
+        self.assertEqual(logged.output, ["WARNING:tercet:journal j: first", "WARNING:tercet:journal j: second"])
+
     def test_conditions_go_with_the_value_that_an_older_node_refuses(self) -> None:
         asked = []
 

@@ -14,7 +14,7 @@ from tercet._combiner import Combiner
 from tercet._errors import OutcomeUnknown
 from tercet._outcome import settle
 from tercet._reader import Cursor, Reader, safe_head
-from tercet._router import Router, Target
+from tercet._router import Router, Target, log
 from tercet._search import search
 
 Asked = TypeVar("Asked")
@@ -197,7 +197,10 @@ class Client:
 
     def append_request(self, request: v1.AppendRequest) -> v1.AppendResponse:
         """As `append`, for a request that is made already. One with conditions needs `on_refusal=REFUSE_ALL_CONDITIONAL`."""
-        return self._call("Append", request, v1.AppendResponse)
+        answer = self._call("Append", request, v1.AppendResponse)
+        for warning in answer.warnings:
+            log.warning("journal %s: %s", request.journal, warning)
+        return answer
 
     def get_entry(self, request: v1.GetEntryRequest) -> v1.StoredEntry:
         """An entry by seq or key. ENTRY_NOT_FOUND does not settle an unknown outcome."""

@@ -12,6 +12,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.logging.Logger;
 import tercet.client.Caller.FirstAttempt;
 import tercet.client.Failure.Kind;
 import tercet.v1.LedgerOuterClass.AppendManyRequest;
@@ -28,6 +29,7 @@ import tercet.v1.Types.Entry;
  * callbacks of an answer, which often append again. Each keeps its slot, so a message has fewer requests than a node allows, and all of them can be repeated alone.
  */
 final class Combiner {
+  private static final Logger LOG = Logger.getLogger("tercet.client");
   /** The answers of a message come together, so it takes only requests that a node decides quickly. */
   private static final Set<Entry.Kind> QUICK_KINDS =
       EnumSet.of(Entry.Kind.PAYMENT, Entry.Kind.ADJUSTMENT, Entry.Kind.NOTE, Entry.Kind.HOLD, Entry.Kind.POST, Entry.Kind.VOID, Entry.Kind.ACCOUNT);
@@ -82,7 +84,7 @@ final class Combiner {
 
   CompletableFuture<AppendResponse> append(AppendRequest asked) {
     Request<AppendResponse> request =
-        new Request<>("Append", asked.getJournal(), asked, AppendResponse.parser()).expecting(answer -> Answers.fits(asked, answer));
+        new Request<>("Append", asked.getJournal(), asked, AppendResponse.parser()).expecting(answer -> accept(asked, answer));
     boolean hasClauses = asked.getConditionsCount() > 0 || asked.getRepeatsReferencesOfCount() > 0;
     boolean mayJoin = !hasClauses && request.encoded.length <= SMALL_BYTES && asked.getEntriesCount() <= SMALL_ENTRIES;
     for (int at = 0; mayJoin && at < asked.getEntriesCount(); at++) {
@@ -90,6 +92,17 @@ final class Combiner {
     }
     int durability = asked.getDurabilityClassValue();
     return mayJoin ? caller.write(request, first -> join(first, durability)) : caller.write(request);
+  }
+
+  /** Checks that an answer belongs to the request, and logs its warnings. A callback for that would cost every append a change of thread. */
+  private static boolean accept(AppendRequest asked, AppendResponse answer) {
+    if (!Answers.fits(asked, answer)) {
+      return false;
+    }
+    for (String warning : answer.getWarningsList()) {
+      LOG.warning("journal " + asked.getJournal() + ": " + warning);
+    }
+    return true;
   }
 
   private void join(FirstAttempt<AppendResponse> first, int durability) {

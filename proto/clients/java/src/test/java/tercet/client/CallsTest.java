@@ -21,6 +21,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.*;
+import java.util.logging.Logger;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -608,6 +609,21 @@ class CallsTest {
     // An echo that was not asked for belongs to another request.
     assertFalse(client.append(APPEND).getNetLimits());
     assertEquals(Arrays.asList("true", "true", "false", "false"), asked);
+  }
+
+  @Test
+  void theWarningsOfAnAppendAreLogged() throws Exception {
+    TercetClient client = client(60_000, serve("Append", (request, call) -> {
+      String key = asked.isEmpty() ? "other" : "k";
+      asked.add(key);
+      send(call, Status.OK, AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setJournal("j").setKey(key)).addWarnings("about " + key).build());
+    }));
+    List<String> logged = new CopyOnWriteArrayList<>();
+    Logger logger = Logger.getLogger("tercet.client");
+    logger.setFilter(record -> logged.add(record.getLevel() + " " + record.getMessage()));
+    started.add(() -> logger.setFilter(null));
+    client.append(APPEND);
+    assertEquals(Arrays.asList("WARNING journal j: about k"), logged);
   }
 
   @Test
