@@ -26,6 +26,8 @@ DEFAULT_ADDRESS = re.compile(r"127\.0\.0\.1:(720\d)")
 TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?")
 HASH = re.compile(r"\b[0-9a-f]{64,}\b")
 PROGRESS = "tercet: waiting for the day file"
+# Stands for the temporary directory in absolute paths.
+SHOWN_FOLDER = "/home/you/tercet"
 TIMEOUT_SECONDS = 120
 
 
@@ -60,7 +62,8 @@ class Terminal:
             timeout=TIMEOUT_SECONDS,
             check=False,
         )
-        lines = [f"$ {command}", *(line for line in done.stdout.splitlines() if not line.startswith(PROGRESS))]
+        output = done.stdout.replace(str(self.folder.resolve()), SHOWN_FOLDER)
+        lines = [f"$ {command}", *(line for line in output.splitlines() if not line.startswith(PROGRESS))]
         if done.returncode != 0:
             lines.append(f"[exit code {done.returncode}]")
         return "".join(f"{line.rstrip()}\n" for line in lines)
