@@ -55,10 +55,8 @@ func balance(ctx context.Context, ledger v1.LedgerClient, account string) *v1.Ba
 
 func setUp(ctx context.Context, ledger v1.LedgerClient) {
 	must(ledger.CreateJournal(ctx, &v1.CreateJournalRequest{
-		Name: journal, BusinessDate: date, Currencies: []*v1.Currency{{Code: "CNY"}}, Days: v1.DaysRule_SESSIONS,
+		Name: journal, BusinessDate: date, Currencies: []*v1.Currency{{Code: "CNY"}}, Accounts: v1.AccountsRule_DECLARED_FOR_PRODUCTION,
 	}))
-	rules := &v1.Amendment{SessionCaps: true, SettleByAccount: true}
-	book(ctx, ledger, &v1.Entry{Key: "rules", Kind: v1.Entry_AMENDMENT, BusinessDate: date, Body: &v1.Entry_Amendment{Amendment: rules}})
 	declare := func(rule *v1.AccountRule) {
 		book(ctx, ledger, &v1.Entry{Key: "declare-" + rule.Account, Kind: v1.Entry_ACCOUNT, BusinessDate: date, Body: &v1.Entry_Account{Account: rule}})
 	}
@@ -90,19 +88,38 @@ func pay(ctx context.Context, ledger v1.LedgerClient) {
 	book(ctx, ledger, &v1.Entry{Key: fmt.Sprint("close-", session), Kind: v1.Entry_SESSION, BusinessDate: date, Body: closing})
 }
 
+// isCovered reports whether a bank has defaulted, so that money moves by the cover's instructions instead of the nets.
+func isCovered(plan *v1.SettlementPlan) bool {
+	for _, risk := range plan.Risks {
+		if risk.Kind == v1.SettlementRisk_COVERED {
+			return true
+		}
+	}
+	return false
+}
+
+func isClear(plan *v1.SettlementPlan) bool {
+	for _, risk := range plan.Risks {
+		if risk.Blocks {
+			return false
+		}
+	}
+	return !isCovered(plan)
+}
+
 func settle(ctx context.Context, ledger v1.LedgerClient, session uint32, currency string) {
 	request := &v1.PlanSettlementRequest{Journal: journal, Session: session, Currency: currency}
 	plan := must(ledger.PlanSettlement(ctx, request))
-	isBlocked := false
+	if isClear(plan) && plan.Prepare != nil {
+		must(ledger.Append(ctx, plan.Prepare))
+		// Only a new plan shows whether PREPARED is at the remote site, and what has happened meanwhile.
+		plan = must(ledger.PlanSettlement(ctx, request))
+	}
 	for _, risk := range plan.Risks {
 		fmt.Fprintln(os.Stderr, "risk:", risk.Message)
-		isBlocked = isBlocked || risk.Blocks
 	}
-	if plan.Prepare != nil {
-		if isBlocked {
-			log.Fatalf("session %d needs an operator's decision", session)
-		}
-		must(ledger.Append(ctx, plan.Prepare))
+	if plan.Stage != v1.Settlement_PREPARED || !isClear(plan) {
+		log.Fatalf("session %d needs an operator's decision", session)
 	}
 	for _, net := range plan.Nets {
 		fmt.Println("net:", net.Account, net.Participant, net.Net)
@@ -110,7 +127,11 @@ func settle(ctx context.Context, ledger v1.LedgerClient, session uint32, currenc
 	fmt.Println("pay in:", plan.PayIn, "pay out:", plan.PayOut)
 	// Here the central bank moves the money, and gives the reference.
 	request.Reference = fmt.Sprintf("RTGS-%d-%s", session, currency)
-	if plan = must(ledger.PlanSettlement(ctx, request)); plan.Finalise != nil {
+	plan = must(ledger.PlanSettlement(ctx, request))
+	if isCovered(plan) {
+		log.Fatalf("session %d was covered meanwhile, so an operator must finish it", session)
+	}
+	if plan.Finalise != nil {
 		must(ledger.Append(ctx, plan.Finalise))
 	}
 }

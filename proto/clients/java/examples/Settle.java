@@ -33,9 +33,8 @@ public class Settle {
 
   static void setUp(TercetClient client) throws TercetException {
     client.createJournal(CreateJournalRequest.newBuilder()
-        .setName(JOURNAL).setBusinessDate(DATE).addCurrencies(Currency.newBuilder().setCode("CNY")).setDays(DaysRule.SESSIONS).build());
-    client.append(JOURNAL, Entry.newBuilder().setKey("rules").setKind(Entry.Kind.AMENDMENT).setBusinessDate(DATE)
-        .setAmendment(Amendment.newBuilder().setSessionCaps(true).setSettleByAccount(true)).build());
+        .setName(JOURNAL).setBusinessDate(DATE).addCurrencies(Currency.newBuilder().setCode("CNY"))
+        .setAccounts(AccountsRule.DECLARED_FOR_PRODUCTION).build());
     client.append(JOURNAL, Entry.newBuilder().setKey("declare-house").setKind(Entry.Kind.ACCOUNT).setBusinessDate(DATE)
         .setAccount(AccountRule.newBuilder().setAccount("house").setRole(AccountRule.Role.SETTLEMENT)).build());
     for (String account : ACCOUNTS) {
@@ -61,20 +60,34 @@ public class Settle {
     client.append(JOURNAL, Entries.closeSession("close-" + session, DATE, session));
   }
 
+  /** Whether a bank has defaulted, so that money moves by the cover's instructions instead of the nets. */
+  static boolean isCovered(SettlementPlan plan) {
+    return plan.getRisksList().stream().anyMatch(risk -> risk.getKind() == SettlementRisk.Kind.COVERED);
+  }
+
+  static boolean isClear(SettlementPlan plan) {
+    return !isCovered(plan) && plan.getRisksList().stream().noneMatch(SettlementRisk::getBlocks);
+  }
+
   static void settle(TercetClient client, int session, String currency) throws TercetException {
     PlanSettlementRequest.Builder request = PlanSettlementRequest.newBuilder().setJournal(JOURNAL).setSession(session).setCurrency(currency);
     SettlementPlan plan = client.planSettlement(request.build());
-    plan.getRisksList().forEach(risk -> System.err.println("risk: " + risk.getMessage()));
-    if (plan.hasPrepare()) {
-      if (plan.getRisksList().stream().anyMatch(SettlementRisk::getBlocks)) {
-        throw new IllegalStateException("session " + session + " needs an operator's decision");
-      }
+    if (isClear(plan) && plan.hasPrepare()) {
       client.append(plan.getPrepare());
+      // Only a new plan shows whether PREPARED is at the remote site, and what has happened meanwhile.
+      plan = client.planSettlement(request.build());
+    }
+    plan.getRisksList().forEach(risk -> System.err.println("risk: " + risk.getMessage()));
+    if (plan.getStage() != Settlement.Stage.PREPARED || !isClear(plan)) {
+      throw new IllegalStateException("session " + session + " needs an operator's decision");
     }
     plan.getNetsList().forEach(net -> System.out.println("net: " + net.getAccount() + " " + net.getParticipant() + " " + net.getNet()));
     System.out.println("pay in: " + plan.getPayIn() + " pay out: " + plan.getPayOut());
     // Here the central bank moves the money, and gives the reference.
     plan = client.planSettlement(request.setReference("RTGS-" + session + "-" + currency).build());
+    if (isCovered(plan)) {
+      throw new IllegalStateException("session " + session + " was covered meanwhile, so an operator must finish it");
+    }
     if (plan.hasFinalise()) {
       client.append(plan.getFinalise());
     }

@@ -12,9 +12,8 @@ OWNERS = {"ICBK-1": "ICBK", "ICBK-2": "ICBK", "BKCH": "BKCH"}
 
 
 def set_up(client: tercet.Client) -> None:
-    client.create_journal(v1.CreateJournalRequest(name=JOURNAL, business_date=DATE, currencies=[v1.Currency(code="CNY")], days=v1.SESSIONS))
-    rules = v1.Amendment(session_caps=True, settle_by_account=True)
-    client.append(JOURNAL, v1.Entry(key="rules", kind=v1.Entry.AMENDMENT, business_date=DATE, amendment=rules))
+    currencies = [v1.Currency(code="CNY")]
+    client.create_journal(v1.CreateJournalRequest(name=JOURNAL, business_date=DATE, currencies=currencies, accounts=v1.DECLARED_FOR_PRODUCTION))
     house = v1.AccountRule(account="house", role=v1.AccountRule.SETTLEMENT)
     client.append(JOURNAL, v1.Entry(key="declare-house", kind=v1.Entry.ACCOUNT, business_date=DATE, account=house))
     for account, bank in OWNERS.items():
@@ -39,21 +38,34 @@ def pay(client: tercet.Client) -> None:
     client.append(JOURNAL, tercet.close_session(f"close-{session}", DATE, session))
 
 
+def is_covered(plan: v1.SettlementPlan) -> bool:
+    """Whether a bank has defaulted, so that money moves by the cover's instructions instead of the nets."""
+    return any(risk.kind == v1.SettlementRisk.COVERED for risk in plan.risks)
+
+
+def is_clear(plan: v1.SettlementPlan) -> bool:
+    return not is_covered(plan) and not any(risk.blocks for risk in plan.risks)
+
+
 def settle(client: tercet.Client, session: int, currency: str) -> None:
     request = v1.PlanSettlementRequest(journal=JOURNAL, session=session, currency=currency)
     plan = client.plan_settlement(request)
+    if is_clear(plan) and plan.HasField("prepare"):
+        client.append_request(plan.prepare)
+        # Only a new plan shows whether PREPARED is at the remote site, and what has happened meanwhile.
+        plan = client.plan_settlement(request)
     for risk in plan.risks:
         print("risk:", risk.message, file=sys.stderr)
-    if plan.HasField("prepare"):
-        if any(risk.blocks for risk in plan.risks):
-            sys.exit(f"session {session} needs an operator's decision")
-        client.append_request(plan.prepare)
+    if plan.stage != v1.Settlement.PREPARED or not is_clear(plan):
+        sys.exit(f"session {session} needs an operator's decision")
     for net in plan.nets:
         print("net:", net.account, net.participant, net.net)
     print("pay in:", plan.pay_in, "pay out:", plan.pay_out)
     # Here the central bank moves the money, and gives the reference.
     request.reference = f"RTGS-{session}-{currency}"
     plan = client.plan_settlement(request)
+    if is_covered(plan):
+        sys.exit(f"session {session} was covered meanwhile, so an operator must finish it")
     if plan.HasField("finalise"):
         client.append_request(plan.finalise)
 
