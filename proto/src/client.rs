@@ -29,6 +29,7 @@ mod operator;
 mod options;
 mod outcome;
 mod pages;
+mod ranges;
 mod receipts;
 mod router;
 mod run;

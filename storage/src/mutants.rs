@@ -137,6 +137,7 @@ mutants! {
     DefaulterShares "defaulter-shares": "a bank that has defaulted in another session is given a share of a loss",
     RepaidInTwoSessions "repaid-in-two-sessions": "one late payment repays the covers of two sessions",
     NewerBalancesIgnored "newer-balances-ignored": "a start loads the base of the balances without the later checkpoints",
+    OwnTimeoutEarly "own-timeout-early": "a leader judges the time-out that a hold states by its wall clock alone",
 }
 
 #[cfg(feature = "mutants")]

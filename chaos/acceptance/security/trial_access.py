@@ -21,7 +21,7 @@ TABLE = (
 )
 HOLDERS = ["svc/reader", "svc/writer", "human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/nobody", "svc/backup"]
 LIMITED = "svc/limited"
-READS = "GetJournal ListJournals GetEntry Read Tail GetBalances GetAccount ListAccounts ListHolds GetSession GetPositions StreamBalances GetDay GetStatement FindEntries ListSessions PlanSettlement".split()
+READS = "GetJournal ListJournals GetEntry Read Tail GetBalances GetAccount ListAccounts ListHolds GetSession GetPositions StreamBalances GetDay GetStatement FindEntries ListSessions GetRange PlanSettlement".split()
 OBSERVES = "WatchEvents ListEvents GetPolicy PlanTakeover GetCertificate GetAccess ListUnits GetRecovery".split()
 ALL_BUT_CLIENTS = {"human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/backup"}
 # Who may call what; every other cell must be refused. A method that is in none of these fails the trial.

@@ -16,6 +16,7 @@ pub(crate) mod leadership;
 pub(crate) mod listing;
 pub(crate) mod meaning;
 pub(crate) mod members;
+pub(crate) mod moments;
 pub mod offload_args;
 pub(crate) mod once;
 pub mod output;

@@ -24,6 +24,8 @@ pub(crate) enum Content {
     Drills(drills::Drills),
     Journals(journals::Cards),
     Entries(v1::Journal, Vec<v1::StoredEntry>),
+    /// The newest entries of a span of time, and its first seq.
+    Span(v1::Journal, Vec<v1::StoredEntry>, u64),
     Accounts(v1::Journal, v1::GetBalancesResponse),
     Days(v1::Journal, Vec<v1::Day>),
     Statement(v1::Journal, journals::Statement),
@@ -98,6 +100,11 @@ pub(crate) async fn load(view: &View, sources: &Sources<'_>) -> Result<Content, 
                 _ => journals::entries(reader()?, &journal, *to).await?,
             };
             Content::Entries(journal, entries)
+        }
+        View::Span { journal, since, until, to } => {
+            let (entries, first_seq) =
+                Box::pin(journals::span(reader()?, journal, since, until, *to)).await?;
+            Content::Span(reader()?.journal(journal).await?, entries, first_seq)
         }
         View::Accounts { journal, page } => {
             let balances = reader()?.balances(journal, "", page, journals::ROWS).await?;

@@ -44,6 +44,13 @@ pub(crate) enum View {
         journal: String,
         to: u64,
     },
+    /// The entries that were recorded from `since` to before `until`, in UTC. `to` is as above.
+    Span {
+        journal: String,
+        since: String,
+        until: String,
+        to: u64,
+    },
     Accounts {
         journal: String,
         page: String,
@@ -158,6 +165,12 @@ impl View {
             "report" => Self::Report { digest: query.text("digest") },
             "journals" => Self::Journals { page },
             "journal" => Self::Entries { journal, to: query.number("to")? },
+            "span" => Self::Span {
+                journal,
+                since: query.text("since"),
+                until: query.text("until"),
+                to: query.number("to")?,
+            },
             "accounts" => Self::Accounts { journal, page },
             "days" => Self::Days { journal, date: query.text("date") },
             "statement" => Self::Statement { journal, account: query.text("account"), from, to },
@@ -186,6 +199,9 @@ impl View {
             Self::Report { digest } => ("report", vec![("digest", digest)]),
             Self::Journals { page } => ("journals", vec![("page", page)]),
             Self::Entries { to, .. } => ("journal", vec![("to", number(to))]),
+            Self::Span { since, until, to, .. } => {
+                ("span", vec![("since", since), ("until", until), ("to", number(to))])
+            }
             Self::Accounts { page, .. } => ("accounts", vec![("page", page)]),
             Self::Days { date, .. } => ("days", vec![("date", date)]),
             Self::Statement { account, from, to, .. } => {
@@ -224,6 +240,7 @@ impl View {
     pub(crate) fn journal(&self) -> &str {
         match self {
             Self::Entries { journal, .. }
+            | Self::Span { journal, .. }
             | Self::Accounts { journal, .. }
             | Self::Days { journal, .. }
             | Self::Statement { journal, .. }
@@ -246,7 +263,14 @@ impl View {
 
     /// Whether an open page reads it again each second. The others make a node search its files, so they are read once.
     pub(crate) const fn is_live(&self) -> bool {
-        !matches!(self, Self::Days { .. } | Self::Statement { .. } | Self::Entry { .. } | Self::Search { .. })
+        !matches!(
+            self,
+            Self::Span { .. }
+                | Self::Days { .. }
+                | Self::Statement { .. }
+                | Self::Entry { .. }
+                | Self::Search { .. }
+        )
     }
 }
 

@@ -60,3 +60,11 @@ pub const RECORDED_ENDS: u16 = 5;
 /// The level that a production journal needs.
 #[doc(hidden)]
 pub const PRODUCTION: u16 = 5;
+
+/// The level that a hold with its own time-out needs.
+#[doc(hidden)]
+pub const OWN_TIMEOUTS: u16 = 5;
+
+/// The level that a read by time needs.
+#[doc(hidden)]
+pub const TIME_RANGES: u16 = 5;

@@ -6,7 +6,7 @@
 //! SETTLEMENT   session u32, currency 3 bytes, stage u8 (1 prepared, 2 final, 3 retracted, 4 corrected), reference text8
 //! DAY_SEAL     date u32, day hash 32, previous day hash 32
 //! AMENDMENT    rules u8 (1 session caps, 2 unique references, 4 settlement by account, 8 hold time-out, 16 release of inherited holds,
-//!              32 production, only with 1, 2 and 4), currencies u8 count, each: code 3 bytes, digits u8; with 8: seconds u32;
+//!              32 production, only with 1, 2 and 4; 64 own time-outs), currencies u8 count, each: code 3 bytes, digits u8; with 8: seconds u32;
 //!              with 32: edition u8 (1)
 //! ```
 
@@ -209,6 +209,9 @@ pub struct AmendmentView<'a> {
     /// Whether it makes the journal a production journal.
     #[doc(hidden)]
     pub production: bool,
+    /// Whether it lets holds state their own time-out.
+    #[doc(hidden)]
+    pub own_hold_timeouts: bool,
     currencies: &'a [[u8; 4]],
 }
 
@@ -229,7 +232,7 @@ impl<'a> AmendmentView<'a> {
         let has_content = rules > 0 || count > 0;
         let hold_timeout_seconds = (rules & 8 != 0).then(|| reader.u32("amendment")).transpose()?;
         let production = rules & 32 != 0;
-        if rules > 0b11_1111
+        if rules > 0b111_1111
             || production
                 && (rules & PRODUCTION_RULES != PRODUCTION_RULES
                     || reader.u8("amendment")? != PRODUCTION_EDITION)
@@ -249,6 +252,7 @@ impl<'a> AmendmentView<'a> {
             hold_timeout_seconds,
             release_inherited_holds,
             production,
+            own_hold_timeouts: rules & 64 != 0,
             currencies,
         })
     }
@@ -261,6 +265,7 @@ impl<'a> AmendmentView<'a> {
             | u8::from(body.settle_by_account) << 2
             | u8::from(body.hold_timeout_seconds.is_some()) << 3
             | u8::from(body.release_inherited_holds) << 4
+            | u8::from(body.own_hold_timeouts) << 6
             | if body.production { PRODUCTION_RULES } else { 0 };
         if body.hold_timeout_seconds > Some(MAX_HOLD_TIMEOUT_SECONDS) {
             let why = format!(
@@ -316,6 +321,7 @@ impl<'a> AmendmentView<'a> {
             hold_timeout_seconds,
             release_inherited_holds,
             production,
+            own_hold_timeouts: self.own_hold_timeouts,
         }
     }
 }
@@ -331,6 +337,7 @@ mod tests {
         let kind = match body {
             Body::Settlement(_) => Kind::Settlement,
             Body::DaySeal(_) => Kind::DaySeal,
+            Body::Hold(_) => Kind::Hold,
             _ => Kind::Amendment,
         };
         let posting = |&(side, currency): &(Side, &str)| v1::Posting {
@@ -365,12 +372,17 @@ mod tests {
         Body::Amendment(Box::new(v1::Amendment { add_currencies, session_caps, ..Default::default() }))
     }
 
+    fn timeout(timeout_seconds: u32) -> Body {
+        Body::Hold(Box::new(v1::HoldTerms { timeout_seconds }))
+    }
+
     const CNY: [(Side, &str); 2] = [(Side::Debit, "CNY"), (Side::Credit, "CNY")];
 
     /// These bytes are hashed, so they never change.
     #[test]
     fn bodies_have_the_bytes_of_wire_md_and_are_read_back() {
         let sealed = [&[0x06, 0x25, 0x35, 0x01][..], &[7; 32], &[0; 32]].concat();
+        let permit = v1::Amendment { own_hold_timeouts: true, ..Default::default() };
         for (entry, body) in [
             (entry(settlement(3, Stage::Prepared, ""), &[]), &b"\x03\0\0\0CNY\x01\0"[..]),
             (entry(settlement(3, Stage::Final, "R1"), &CNY), b"\x03\0\0\0CNY\x02\x02R1"),
@@ -378,6 +390,8 @@ mod tests {
             (entry(settlement(3, Stage::Retracted, "R1"), &CNY), b"\x03\0\0\0CNY\x03\x02R1"),
             (entry(settlement(3, Stage::Corrected, "R2"), &[]), b"\x03\0\0\0CNY\x04\x02R2"),
             (entry(seal(&[7; 32]), &[]), &sealed),
+            (entry(timeout(86_400), &CNY), b"\x80\x51\x01\0"),
+            (entry(Body::Amendment(Box::new(permit)), &[]), b"\x40\0"),
             (entry(amendment(true, &[("USD", Some(2)), ("XAU", Some(4))]), &[]), b"\x01\x02USD\x02XAU\x04"),
         ] {
             let mut bytes = Vec::new();
@@ -401,6 +415,10 @@ mod tests {
             (entry(settlement(1, Stage::Corrected, "R"), &CNY), "postings[0]"),
             (entry(seal(&[7; 31]), &[]), "day_seal.day_hash"),
             (entry(seal(&[7; 32]), &CNY), "postings"),
+            (entry(timeout(0), &CNY), "hold.timeout_seconds"),
+            (entry(timeout(86_401), &CNY), "hold.timeout_seconds"),
+            (v1::Entry { expires_on: "2026-01-05".into(), ..entry(timeout(1), &CNY) }, "expires_on"),
+            (v1::Entry { kind: Kind::Payment.into(), ..entry(timeout(1), &CNY) }, "kind"),
             (entry(amendment(false, &[]), &[]), "amendment"),
             (entry(amendment(false, &[("XAU", None)]), &[]), "amendment.add_currencies[0].digits"),
             (entry(amendment(false, &[("USD", None), ("USD", None)]), &[]), "amendment.add_currencies[1]"),

@@ -1,6 +1,6 @@
 //! What some kinds of entries have beside postings: a link to another entry, an expiry date, and a body of their own.
 //!
-//! Invariants: the kind alone decides which of them an entry has, except that a HOLD may leave its expiry date out; encoding and parsing
+//! Invariants: the kind alone decides which of them an entry has, except that a HOLD has an expiry date, a body or neither; encoding and parsing
 //! share that rule ([`Shape`]); a value that was parsed can be read again without an error.
 //!
 //! ```text
@@ -12,11 +12,15 @@
 //!              limits u8 count, each: currency 3 bytes, u8 (bits: 1 floor, 2 ceiling), i64 for each of them
 //!   CUTOFF     closing u32, next u32, session u32
 //!   SESSION    number u32
+//!   HOLD       time-out in seconds u32
 //!   SETTLEMENT, DAY_SEAL, AMENDMENT: clearing.rs
 //! ```
 
+mod bodies;
+
+use self::bodies::{is_timeout, write_rule, write_timeout};
 use super::clearing::{AmendmentView, SealView, SettlementView};
-use super::rules::{currency_code, is_name, is_new_account, name_fault, put_short_text};
+use super::rules::{currency_code, is_name, name_fault};
 use super::{BusinessDate, CanonicalError, HASH_BYTES, Hash, Reader};
 use crate::limits::{MAX_ACCOUNT_BYTES, MAX_CURRENCIES, MAX_KEY_BYTES, MAX_PARTICIPANT_BYTES};
 use crate::reason::Reason;
@@ -71,7 +75,7 @@ impl Shape {
     /// The bits that an entry of this kind must have, and those that it may have.
     fn flags(self) -> (u8, u8) {
         let must = if self.links.is_empty() { 0 } else { LINK } | if self.has_body { BODY } else { 0 };
-        (must, must | if self.may_expire { EXPIRY } else { 0 })
+        (must, must | if self.may_expire { EXPIRY | BODY } else { 0 })
     }
 }
 
@@ -144,6 +148,9 @@ pub enum BodyView<'a> {
     DaySeal(SealView),
     /// Of an AMENDMENT entry.
     Amendment(AmendmentView<'a>),
+    /// Of a HOLD entry: its own time-out, in seconds.
+    #[doc(hidden)]
+    Hold(u32),
 }
 
 /// All of them.
@@ -158,6 +165,13 @@ pub struct Extras<'a> {
 }
 
 impl<'a> Extras<'a> {
+    /// The time-out that a hold states for itself, in seconds.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn timeout_seconds(&self) -> Option<u32> {
+        if let Some(BodyView::Hold(seconds)) = self.body { Some(seconds) } else { None }
+    }
+
     /// Passes over the extras of an entry, if they are valid. Most entries have none.
     #[inline]
     pub(super) fn check(
@@ -182,7 +196,7 @@ impl<'a> Extras<'a> {
         let flags = reader.u8("extras")?;
         let shape = Shape::of(kind).ok_or(INVALID)?;
         let (must, may) = shape.flags();
-        if flags & must != must || flags & !may != 0 {
+        if flags & must != must || flags & !may != 0 || flags & (EXPIRY | BODY) == (EXPIRY | BODY) {
             return Err(INVALID);
         }
         let mut extras = Self::default();
@@ -227,6 +241,7 @@ impl<'a> Extras<'a> {
             })),
             BodyView::Session(number) => Body::Session(Box::new(v1::SessionClose { number })),
             BodyView::Settlement(settlement) => Body::Settlement(Box::new(settlement.to_proto())),
+            BodyView::Hold(timeout_seconds) => Body::Hold(Box::new(v1::HoldTerms { timeout_seconds })),
             BodyView::DaySeal(seal) => Body::DaySeal(Box::new(seal.to_proto())),
             BodyView::Amendment(amendment) => Body::Amendment(Box::new(amendment.to_proto())),
         });
@@ -269,6 +284,9 @@ impl<'a> BodyView<'a> {
                 Ok(Self::Cutoff { closing, next, session })
             }
             Kind::Settlement => SettlementView::read(reader).map(Self::Settlement),
+            Kind::Hold => {
+                Some(reader.u32("time-out")?).filter(|&it| is_timeout(it)).map(Self::Hold).ok_or(INVALID)
+            }
             Kind::DaySeal => SealView::read(reader).map(Self::DaySeal),
             Kind::Amendment => AmendmentView::read(reader).map(Self::Amendment),
             _ => Err(INVALID),
@@ -428,6 +446,9 @@ fn check_expiry(
     if !shape.may_expire {
         return refuse("only a HOLD expires".to_owned());
     }
+    if matches!(entry.body, Some(Body::Hold(_))) {
+        return refuse("a hold has an expiry date or a time-out, but not both".to_owned());
+    }
     match BusinessDate::parse(&entry.expires_on) {
         Some(expires_on) if expires_on >= date => Ok(Some(expires_on)),
         Some(expires_on) => refuse(format!("{expires_on} is before the hold's business date, {date}")),
@@ -443,6 +464,7 @@ fn check_body(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&Bod
         Some(Body::Cutoff(_)) => ("cutoff", Kind::Cutoff),
         Some(Body::Session(_)) => ("session", Kind::Session),
         Some(Body::Settlement(_)) => ("settlement", Kind::Settlement),
+        Some(Body::Hold(_)) => ("hold", Kind::Hold),
         Some(Body::DaySeal(_)) => ("day_seal", Kind::DaySeal),
         Some(Body::Amendment(_)) => ("amendment", Kind::Amendment),
     };
@@ -466,6 +488,7 @@ fn write_body(
         Body::Settlement(settlement) => SettlementView::write(settlement, postings, out),
         Body::DaySeal(seal) => SealView::write(seal, out),
         Body::Amendment(amendment) => AmendmentView::write(amendment, out),
+        Body::Hold(terms) => write_timeout(terms.timeout_seconds, out),
         Body::Account(rule) => write_rule(rule, out),
         Body::Cutoff(cutoff) => {
             let closing = BusinessDate::of_field("cutoff.closing", &cutoff.closing)?;
@@ -497,45 +520,4 @@ fn write_body(
             Ok(())
         }
     }
-}
-
-fn write_rule(rule: &v1::AccountRule, out: &mut Vec<u8>) -> Result<(), Refusal> {
-    let refuse = |field: &str, message: String| {
-        Err(Refusal::new(Reason::AccountRuleInvalid, format!("account.{field}"), message))
-    };
-    if !is_new_account(&rule.account) {
-        let message = name_fault(&rule.account, MAX_ACCOUNT_BYTES);
-        return Err(Refusal::new(Reason::AccountInvalid, "account.account", message));
-    }
-    if !(rule.participant.is_empty() || is_name(&rule.participant, MAX_PARTICIPANT_BYTES)) {
-        return refuse("participant", name_fault(&rule.participant, MAX_PARTICIPANT_BYTES));
-    }
-    let (Ok(side), Ok(role), Ok(status)) =
-        (Side::try_from(rule.normal_side), Role::try_from(rule.role), Status::try_from(rule.status))
-    else {
-        return refuse("account", "has a side, role or status that is not known".to_owned());
-    };
-    put_short_text(out, &rule.account);
-    out.extend([side as u8, role as u8, status as u8]);
-    put_short_text(out, &rule.participant);
-    if rule.limits.len() > MAX_CURRENCIES {
-        return refuse("limits", format!("{} are more than {MAX_CURRENCIES}", rule.limits.len()));
-    }
-    out.push(u8::try_from(rule.limits.len()).unwrap_or(0));
-    for (at, limit) in rule.limits.iter().enumerate() {
-        let field = format!("limits[{at}]");
-        let Some(currency) = currency_code(limit.currency.as_bytes()) else {
-            return refuse(&field, format!("{} is not three capital letters", quote(&limit.currency)));
-        };
-        if rule.limits[..at].iter().any(|before| before.currency == limit.currency) {
-            return refuse(&field, format!("{} stands there twice", limit.currency));
-        }
-        if let (Some(floor), Some(ceiling)) = (limit.floor, limit.ceiling)
-            && floor > ceiling
-        {
-            return refuse(&field, format!("the floor {floor} is above the ceiling {ceiling}"));
-        }
-        AccountLimit { currency, floor: limit.floor, ceiling: limit.ceiling }.encode(out);
-    }
-    Ok(())
 }

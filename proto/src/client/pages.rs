@@ -23,7 +23,7 @@ pub struct Beginning<T> {
     pub is_whole: bool,
 }
 
-fn read_of(journal: &str, consistency: v1::Consistency) -> Call<'_> {
+pub(super) fn read_of(journal: &str, consistency: v1::Consistency) -> Call<'_> {
     Call::read(Some(journal), Prefer::for_consistency(consistency))
 }
 

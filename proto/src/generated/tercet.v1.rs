@@ -102,7 +102,7 @@ pub struct Entry {
     #[prost(string, tag = "8")]
     pub expires_on: ::prost::alloc::string::String,
     /// The kind of the same name needs it; no other kind has it.
-    #[prost(oneof = "entry::Body", tags = "10, 11, 12, 13, 15, 16")]
+    #[prost(oneof = "entry::Body", tags = "10, 11, 12, 13, 15, 16, 17")]
     pub body: ::core::option::Option<entry::Body>,
 }
 /// Nested message and enum types in `Entry`.
@@ -207,7 +207,18 @@ pub mod entry {
         DaySeal(::prost::alloc::boxed::Box<super::DaySeal>),
         #[prost(message, tag = "16")]
         Amendment(::prost::alloc::boxed::Box<super::Amendment>),
+        /// A HOLD without expires_on may have it.
+        #[prost(message, tag = "17")]
+        Hold(::prost::alloc::boxed::Box<super::HoldTerms>),
     }
+}
+/// What a HOLD says of itself. Send it only if Journal.own_hold_timeouts_from is set: a node before 0.5.0 would drop it. Level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HoldTerms {
+    /// The store voids the hold after 1 to 86,400 seconds, whatever the journal's time-out is. They are part of the content, so a retry
+    /// must repeat them, and restarts nothing.
+    #[prost(uint32, tag = "1")]
+    pub timeout_seconds: u32,
 }
 /// Which entry of the same journal another one is about. Key and content name it in every history, seq does not.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -539,6 +550,10 @@ pub struct Amendment {
     /// POSITION account that is not closed. Level 5. Set no other field: an older node then refuses the amendment as empty.
     #[prost(bool, tag = "7")]
     pub production: bool,
+    /// Lets later holds state their own time-out, for good. `tercet verify` before 0.5.0 cannot check the journal then. Level 5. Set no
+    /// other field: an older node then refuses the amendment as empty.
+    #[prost(bool, tag = "8")]
+    pub own_hold_timeouts: bool,
 }
 /// A gRPC status as data.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -602,7 +617,7 @@ pub struct Fate {
     /// The POST or VOID that has ended it.
     #[prost(uint64, tag = "2")]
     pub by_seq: u64,
-    /// VOIDED by the store, because the journal's time-out had passed.
+    /// VOIDED by the store, because its time-out had passed.
     #[prost(bool, tag = "3")]
     pub timed_out: bool,
     /// Only if VOIDED or EXPIRED: whether POST entries had booked a part of it before. Absent: not known, because it ended below level 4.
@@ -810,6 +825,9 @@ pub struct Journal {
     pub production: bool,
     #[prost(uint64, tag = "22")]
     pub production_from: u64,
+    /// The seq of the amendment that lets holds state their own time-out. 0: there is none.
+    #[prost(uint64, tag = "23")]
+    pub own_hold_timeouts_from: u64,
 }
 /// Nested message and enum types in `Journal`.
 pub mod journal {
@@ -1682,6 +1700,26 @@ pub struct ReadResponse {
     pub durability_class: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRangeRequest {
+    #[prost(string, tag = "1")]
+    pub journal: ::prost::alloc::string::String,
+    /// since_us \<= recorded_at_us \< until_us. Absent: no bound. RANGE_INVALID if the span ends before it begins.
+    #[prost(int64, optional, tag = "2")]
+    pub since_us: ::core::option::Option<i64>,
+    #[prost(int64, optional, tag = "3")]
+    pub until_us: ::core::option::Option<i64>,
+    #[prost(enumeration = "Consistency", tag = "4")]
+    pub consistency: i32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRangeResponse {
+    /// The entries are first_seq to first_seq + count - 1. Make no Read if count is 0.
+    #[prost(uint64, tag = "1")]
+    pub first_seq: u64,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetEntryRequest {
     #[prost(string, tag = "1")]
     pub journal: ::prost::alloc::string::String,
@@ -2467,6 +2505,31 @@ pub mod ledger_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Ledger", "Read"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// The seqs of the entries that were recorded in a span of time, for a Read. It reads no entry. Level 5: LEVEL_REFUSED below it. A node
+        /// without this method answers UNIMPLEMENTED, or PERMISSION_DENIED if it has an access table.
+        pub async fn get_range(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetRangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetRangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Frugal::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Ledger/GetRange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Ledger", "GetRange"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get_entry(
             &mut self,
             request: impl tonic::IntoRequest<super::GetEntryRequest>,
@@ -2884,6 +2947,15 @@ pub mod ledger_server {
             &self,
             request: tonic::Request<super::ReadRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadStream>, tonic::Status>;
+        /// The seqs of the entries that were recorded in a span of time, for a Read. It reads no entry. Level 5: LEVEL_REFUSED below it. A node
+        /// without this method answers UNIMPLEMENTED, or PERMISSION_DENIED if it has an access table.
+        async fn get_range(
+            &self,
+            request: tonic::Request<super::GetRangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetRangeResponse>,
+            tonic::Status,
+        >;
         async fn get_entry(
             &self,
             request: tonic::Request<super::GetEntryRequest>,
@@ -3386,6 +3458,49 @@ pub mod ledger_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Ledger/GetRange" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetRangeSvc<T: Ledger>(pub Arc<T>);
+                    impl<T: Ledger> tonic::server::UnaryService<super::GetRangeRequest>
+                    for GetRangeSvc<T> {
+                        type Response = super::GetRangeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetRangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ledger>::get_range(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetRangeSvc(inner);
+                        let codec = crate::codec::Frugal::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

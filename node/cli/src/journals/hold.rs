@@ -279,6 +279,10 @@ async fn show_hold(args: ShowArgs) -> Result<(), Failure> {
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     let held = stored.entry.clone().unwrap_or_default();
     let end = history.entries.iter().find(|end| end.seq == history.fate.by_seq);
+    let own_timeout = match &held.body {
+        Some(v1::entry::Body::Hold(terms)) => Some(format!("{}s", terms.timeout_seconds)),
+        _ => None,
+    };
     let facts = [
         ("hold", Some(held.key)),
         ("state", Some(describe_fate(&history.fate))),
@@ -294,6 +298,7 @@ async fn show_hold(args: ShowArgs) -> Result<(), Failure> {
         ("left", open.as_ref().map(|open| debited(&open.postings, &journal))),
         ("placed at", Some(time_text(stored.recorded_at_us))),
         ("expires on", Some(held.expires_on).filter(|date| !date.is_empty())),
+        ("time-out", own_timeout),
         ("times out", open.as_ref().map(timeout_text)),
         ("ended at", end.map(|end| time_text(end.recorded_at_us))),
     ];

@@ -1,6 +1,6 @@
 //! `tercet read` and `tercet tail`: entries as NDJSON.
 //!
-//! Invariant: lines come in the order of the sequence numbers, without gaps; standard output contains the cluster's entries as the
+//! Invariant: lines come in the order of the sequence numbers or in its reverse, without gaps; standard output contains the cluster's entries as the
 //! protobuf JSON of StoredEntry, and nothing else.
 
 use std::os::fd::AsFd;
@@ -18,6 +18,7 @@ use super::safe::{ReadClass, tell_of_waiting, watch_sites};
 use crate::common::books::consistency;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
+use crate::common::moments::parse_time;
 use crate::common::output::{Lines, warn};
 
 /// Arguments of `tercet read`.
@@ -25,6 +26,8 @@ use crate::common::output::{Lines, warn};
 #[command(after_help = "\
 Examples:
   tercet read --journal interbank --from 1 --to 10
+  tercet read --journal interbank --since 2026-01-05T14:00+08:00 --until 2026-01-05T14:05+08:00
+  tercet read --journal interbank --newest-first --limit 20
   tercet read --journal interbank | jq -r .entry.key
   tercet read --journal interbank --from 11 --after q6urq6urq6urq6urq6urq6urq6urq6urq6urq6urq6s=
 
@@ -44,6 +47,18 @@ pub(crate) struct ReadArgs {
     /// chainHash of the entry before --from, as a line of `tercet read` has it: refused if another entry stands there now
     #[arg(long, value_name = "HASH", value_parser = chain_hash, requires = "from")]
     after: Option<Bytes>,
+    /// Only entries recorded at this time or later, such as 2026-01-05T14:00+08:00
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "after")]
+    since: Option<i64>,
+    /// Only entries recorded before this time
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "after")]
+    until: Option<i64>,
+    /// Begins with the last entry, and goes backwards
+    #[arg(long, conflicts_with = "after")]
+    newest_first: bool,
+    /// Stops after this many entries
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "after")]
+    limit: Option<u64>,
     /// Shows what the asked node has, which may lag. It needs no leader once the node has caught up after its start
     #[arg(long)]
     local: bool,
@@ -93,9 +108,12 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
         from_seq: args.from,
         to_seq: args.to.unwrap_or(0),
         consistency: consistency(args.local).into(),
-        after_chain_hash: args.after.unwrap_or_default(),
+        after_chain_hash: args.after.clone().unwrap_or_default(),
         durability_class: args.class.number(),
     };
+    if args.since.is_some() || args.until.is_some() || args.newest_first || args.limit.is_some() {
+        return Box::pin(read_selection(&client, &args, request)).await;
+    }
     let last = match (args.class.is_safe(), request.to_seq) {
         (false, _) => write_entries(client.read_chunks(request)).await,
         (true, 0) => read_what_is_safe(&client, request).await,
@@ -117,6 +135,48 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
         warn(&format!("journal {} has no entries to show from seq {}{end}", args.journal, args.from));
     }
     Ok(())
+}
+
+/// The first and the last seq that the bounds of seq, time and class leave. The last is lower if they leave nothing.
+async fn selected_seqs(client: &Client, args: &ReadArgs) -> Result<(u64, u64), Failure> {
+    let (first, mut last) = if args.since.is_some() || args.until.is_some() {
+        let span = v1::GetRangeRequest {
+            journal: args.journal.clone(),
+            since_us: args.since,
+            until_us: args.until,
+            consistency: consistency(args.local).into(),
+        };
+        let range = client.get_range(&span).await?;
+        (range.first_seq, (range.first_seq + range.count).saturating_sub(1))
+    } else {
+        let journal = client.get_journal(&args.journal, consistency(args.local)).await?;
+        (1, journal.head.map_or(0, |head| head.seq))
+    };
+    last = last.min(args.to.filter(|to| *to > 0).unwrap_or(u64::MAX));
+    if args.class.is_safe() {
+        let safe = client.safe_head(&args.journal).await?;
+        tell_of_waiting(&args.journal, safe, last);
+        last = last.min(safe);
+    }
+    Ok((first.max(args.from), last))
+}
+
+/// Writes entries by time, backwards, or up to a limit.
+async fn read_selection(client: &Client, args: &ReadArgs, request: v1::ReadRequest) -> Result<(), Failure> {
+    let (first, last) = selected_seqs(client, args).await?;
+    if last < first {
+        warn(&format!("journal {} has no entries to show in this range", args.journal));
+        return Ok(());
+    }
+    let further = (last - first).min(args.limit.unwrap_or(u64::MAX) - 1);
+    let chunks: EntryChunks = if args.newest_first {
+        let entries =
+            client.read_backwards(v1::ReadRequest { from_seq: last - further, to_seq: last, ..request });
+        Box::pin(entries.map(|entry| entry.map(|entry| vec![entry])))
+    } else {
+        client.read_chunks(v1::ReadRequest { from_seq: first, to_seq: first + further, ..request })
+    };
+    write_entries(chunks).await.map(drop)
 }
 
 /// Writes what every site holds, and tells what is left out. Returns the seq of the last entry.

@@ -2,6 +2,8 @@
 
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use crate::figures::{now_us, rate};
 use crate::reader::{Problem, Reader, has_sessions, head, is_systems, together, unless};
@@ -67,6 +69,43 @@ pub(super) async fn entries(
 ) -> Result<Vec<v1::StoredEntry>, Problem> {
     let to = if to == 0 { head(journal) } else { to.min(head(journal)) };
     reader.newest(&journal.name, to, ROWS.into()).await
+}
+
+/// The microseconds of a time in UTC, as a browser's field sends it. None: the field is empty.
+fn parse_bound(text: &str) -> Result<Option<i64>, Problem> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let seconds = if text.matches(':').count() == 1 { ":00" } else { "" };
+    let at = OffsetDateTime::parse(&format!("{text}{seconds}Z"), &Rfc3339).map_err(|_| {
+        Problem::Refused(Reason::RangeInvalid, "write a time as 2026-01-05T14:00:00".to_owned())
+    })?;
+    Ok(Some(at.unix_timestamp() * 1_000_000 + i64::from(at.microsecond())))
+}
+
+/// Like [`entries`] within a span of time. Also returns the span's first seq.
+pub(super) async fn span(
+    reader: &Reader,
+    journal: &str,
+    since: &str,
+    until: &str,
+    to: u64,
+) -> Result<(Vec<v1::StoredEntry>, u64), Problem> {
+    let request = v1::GetRangeRequest {
+        journal: journal.into(),
+        since_us: parse_bound(since)?,
+        until_us: parse_bound(until)?,
+        consistency: reader.consistency(),
+    };
+    let range = reader.client.get_range(&request).await?;
+    let before = range.first_seq.saturating_sub(1);
+    let count = if to == 0 { range.count } else { range.count.min(to.saturating_sub(before)) };
+    let entries = if count == 0 {
+        Vec::new()
+    } else {
+        reader.newest(journal, before + count, count.min(ROWS.into())).await?
+    };
+    Ok((entries, range.first_seq))
 }
 
 /// Frozen days from `date` backwards, or from the newest one.

@@ -66,7 +66,7 @@ pub(super) fn heading(&Context { lang, view, .. }: &Context<'_>, journal: &v1::J
         (
             View::entries(name),
             lang.t("Entries", "分录"),
-            matches!(view, View::Entries { .. } | View::Entry { .. }),
+            matches!(view, View::Entries { .. } | View::Span { .. } | View::Entry { .. }),
         ),
         (
             accounts,
@@ -92,6 +92,8 @@ pub(super) fn entries(context: &Context<'_>, journal: &v1::Journal, entries: &[v
     let until = |to| View::Entries { journal: journal.name.clone(), to };
     let (newest, oldest) =
         (entries.first().map_or(0, |one| one.seq), entries.last().map_or(0, |one| one.seq));
+    let by_time =
+        View::Span { journal: journal.name.clone(), since: String::new(), until: String::new(), to: 0 };
     let newer = crate::figures::entries(lang, head(journal).saturating_sub(newest));
     html! {
         (heading(context, journal))
@@ -108,7 +110,42 @@ pub(super) fn entries(context: &Context<'_>, journal: &v1::Journal, entries: &[v
                 @if entries.is_empty() { p .muted { (lang.t("This journal has no entry yet.", "该账簿暂无分录。")) } }
                 @else { (table(lang, journal, entries, 0)) }
             }
+            a .button href=(by_time.href(lang)) { (lang.t("By time", "按时间查询")) } " "
             @if oldest > 1 { a .button href=(until(oldest - 1).href(lang)) { (lang.t("Older", "更早")) } }
+        }
+    }
+}
+
+/// The entries of a span of time that begins with `first_seq`, the newest first.
+pub(super) fn span(
+    context: &Context<'_>,
+    journal: &v1::Journal,
+    entries: &[v1::StoredEntry],
+    first_seq: u64,
+) -> Markup {
+    let lang = context.lang;
+    let View::Span { since, until, .. } = context.view else { return html! {} };
+    let older = entries.last().filter(|oldest| oldest.seq > first_seq).map(|oldest| View::Span {
+        journal: journal.name.clone(),
+        since: since.clone(),
+        until: until.clone(),
+        to: oldest.seq - 1,
+    });
+    html! {
+        (heading(context, journal))
+        section .card {
+            form .fields action="span" {
+                input type="hidden" name="journal" value=(journal.name);
+                input type="hidden" name="lang" value=(lang.code());
+                label { (lang.t("From (UTC)", "起始时间（UTC）")) input type="datetime-local" step="1" name="since" value=(since); }
+                label { (lang.t("Before (UTC)", "截止时间（UTC，不含）")) input type="datetime-local" step="1" name="until" value=(until); }
+                button .button { (lang.t("Show", "查询")) }
+            }
+            div #entries data-region {
+                @if entries.is_empty() { p .muted { (lang.t("Nothing was recorded in this time.", "该时段内没有分录。")) } }
+                @else { (table(lang, journal, entries, 0)) }
+            }
+            @if let Some(older) = older { a .button href=(older.href(lang)) { (lang.t("Older", "更早")) } }
         }
     }
 }
@@ -193,6 +230,7 @@ pub(super) fn summary(lang: Lang, entry: &v1::Entry) -> Markup {
                 (change.session_caps, lang.t("session caps", "按场次限额")),
                 (change.unique_references, lang.t("unique references", "参考号唯一")),
                 (change.settle_by_account, lang.t("settlement by account", "按账户结算")),
+                (change.own_hold_timeouts, lang.t("a time-out for each hold", "逐笔圈存超时")),
                 (change.hold_timeout_seconds.is_some(), timeout.as_str()),
                 (
                     change.release_inherited_holds,
@@ -212,7 +250,7 @@ pub(super) fn summary(lang: Lang, entry: &v1::Entry) -> Markup {
         None if entry.postings.is_empty() => {
             entry.link.as_ref().map(|link| link.key.clone()).unwrap_or_default()
         }
-        None => return html! { (side(Side::Debit)) " → " (side(Side::Credit)) },
+        None | Some(Body::Hold(_)) => return html! { (side(Side::Debit)) " → " (side(Side::Credit)) },
     };
     text(&said)
 }

@@ -542,6 +542,13 @@ fn journals_and_entries_are_exact_and_users_text_stays_text() {
         Content::Journals(Cards::default()),
         [&["no journal here"], &["暂无账簿"]],
     );
+    let span =
+        View::Span { journal: "cnaps".into(), since: "2026-01-05T14:00".into(), until: String::new(), to: 0 };
+    content_shows(
+        &span,
+        Content::Span(journal(), vec![payment(7)], 3),
+        [&["14%3A00&amp;to=6"], &["起始时间"]],
+    );
     let entries = || Content::Entries(journal(), vec![payment(7), refused(6)]);
     let english = [LARGEST, ESCAPED, "Refused: A limit would be exceeded", "Pause", "to=5"];
     content_shows(&View::entries("cnaps"), entries(), [&english, &["已拒绝：超出限额", LARGEST]]);

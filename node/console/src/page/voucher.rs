@@ -36,7 +36,7 @@ pub(super) fn voucher(lang: Lang, voucher: &Voucher) -> Markup {
                     (lang.t("It has no effect on any balance.", "本分录不影响任何余额。"))
                 }))
             }
-            @if entry.body.is_some() { p .subject { (summary(lang, entry)) } }
+            @if entry.body.is_some() && entry.kind() != v1::entry::Kind::Hold { p .subject { (summary(lang, entry)) } }
             @if !entry.postings.is_empty() {
                 div .sides { (side(lang, voucher, entry, Side::Debit)) (side(lang, voucher, entry, Side::Credit)) }
             }
@@ -146,6 +146,13 @@ fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Markup {
             entry.link.as_ref().map(|link| link.key.clone()).unwrap_or_default(),
         ),
         (lang.t("Expires", "到期日"), entry.expires_on.clone()),
+        (
+            lang.t("Time-out in seconds", "超时秒数"),
+            match &entry.body {
+                Some(v1::entry::Body::Hold(terms)) => terms.timeout_seconds.to_string(),
+                _ => String::new(),
+            },
+        ),
         (lang.t("Not undone", "未冲正金额"), left.join("; ")),
         (lang.t("Floor", "余额下限"), bounds(|limit| limit.floor)),
         (lang.t("Ceiling", "余额上限"), bounds(|limit| limit.ceiling)),

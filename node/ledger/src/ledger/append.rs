@@ -349,6 +349,12 @@ impl<'a, 'p> Attempt<'a, 'p> {
             self.book_level_two(number, (entry, hashes))?;
             return Ok((open, EntryResult::BOOKED));
         }
+        if entry.kind() == Kind::Hold
+            && let Err(refusal) = self.journal.ensure_timeout_permitted(entry)
+        {
+            self.refuse(|| refusal.within(&format!("entries[{number}]")));
+            return Ok((open, EntryResult::BOOKED));
+        }
         let target = match self.target(number, entry)? {
             Found::Target(target) => target,
             Found::Unwitnessed => {

@@ -89,6 +89,8 @@ pub(super) struct Balances {
     dates: Dates,
     caps: Caps,
     snapshots: Snapshots,
+    /// Whether listings of all accounts include the balances with a floor whose holds have all ended unpaid.
+    pub(super) lists_unused: bool,
 }
 
 /// A state of the balances that changes can be taken back to.
@@ -117,6 +119,7 @@ impl Balances {
             dates: [date; 2],
             caps: Caps::default(),
             snapshots: Snapshots::default(),
+            lists_unused: false,
         }
     }
 
@@ -430,20 +433,11 @@ impl Balances {
                 page.last = last.map(|(account, currency): (&str, &str)| (account.into(), currency.into()));
                 break;
             }
-            page.rows.extend(self.row(name, number, (shown, date)));
+            let with_unused = self.lists_unused || account.is_some();
+            page.rows.extend(self.state(number, (shown, date), None).row(name.0, name.1, with_unused));
             last = Some(name);
         }
         page
-    }
-
-    /// None: nothing was posted, and nothing is held.
-    fn row(
-        &self,
-        (account, currency): (&str, &str),
-        number: u32,
-        (shown, date): (u64, BusinessDate),
-    ) -> Option<BalanceRow> {
-        self.state(number, (shown, date), None).row(account, currency)
     }
 
     /// A balance as of a log index, on a date. `open` is the open session, if it has session caps.

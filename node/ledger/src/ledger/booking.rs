@@ -379,7 +379,13 @@ impl Journal {
             }
             Effect::Hold { expires_on } => {
                 self.reserve(&lines, expires_on, false, effects);
-                let hold = Hold { key: entry.key().into(), expires_on, lines: lines.as_slice().into() };
+                let timeout_seconds = entry.extras().timeout_seconds();
+                let hold = Hold {
+                    key: entry.key().into(),
+                    expires_on,
+                    timeout_seconds,
+                    lines: lines.as_slice().into(),
+                };
                 self.set_hold(seq, Some(hold), effects);
             }
             Effect::Post { seq: target, hold } => {

@@ -332,6 +332,7 @@ impl Ledger {
         self.each_of_journals(TAG_OPTIONS, "options", index, &mut |journal, _, value| {
             journal.options.load(value)?;
             journal.renew_default_floor();
+            journal.balances.lists_unused = journal.has_own_timeouts();
             journal.days.widen(journal.options.currencies.len());
             Ok(())
         })?;
@@ -477,7 +478,7 @@ fn terms_of(accounts: &Accounts, balance: &[u8]) -> Option<Terms> {
     accounts.get(account).map(|account| account.terms(currency, accounts.default_floor))
 }
 
-/// Key text16, expiry date u32 (0: none), postings u8 count, each: debit u8, left u64, account text8, currency 3.
+/// Key text16, expiry date u32 (0: none), postings u8 count, each: debit u8, left u64, account text8, currency 3; its own time-out u32, if any.
 pub(super) fn hold_pair(journal: &Journal, seq: u64, hold: &Hold) -> Pair {
     let mut value = Vec::with_capacity(96);
     put_text(&mut value, &hold.key);
@@ -491,6 +492,7 @@ pub(super) fn hold_pair(journal: &Journal, seq: u64, hold: &Hold) -> Pair {
         store::put_short(&mut value, account);
         value.extend_from_slice(currency.as_bytes());
     }
+    value.extend(hold.timeout_seconds.into_iter().flat_map(u32::to_le_bytes));
     (journal.key(TAG_HOLD, &seq.to_be_bytes()), value)
 }
 
@@ -512,7 +514,9 @@ fn load_hold(journal: &mut Journal, seq: u64, value: &[u8]) -> Result<(), Ledger
             Ok(Line { balance, currency, is_debit, amount })
         };
         let count = reader.u8("")?;
-        Ok(Hold { key, expires_on, lines: (0..count).map(|_| line(reader)).collect::<Result<_, _>>()? })
+        let lines = (0..count).map(|_| line(reader)).collect::<Result<_, _>>()?;
+        let timeout_seconds = if reader.is_empty() { None } else { Some(reader.u32("")?) };
+        Ok(Hold { key, expires_on, timeout_seconds, lines })
     })?;
     for line in hold.lines.iter().filter(|line| line.amount > 0) {
         journal.balances.load_held(line, hold.expires_on);

@@ -35,6 +35,8 @@ struct Changes {
     hold_timeout: Option<(u64, u32)>,
     /// The seq of one that releases inherited holds.
     release: Option<u64>,
+    /// The seq of one that lets holds state their own time-out.
+    own_timeouts: Option<u64>,
     seal: Option<(SealView, Seal)>,
     /// The new currencies, and the first session with session caps if that is new.
     amendment: Option<(Vec<CurrencySpec>, Option<u32>)>,
@@ -80,6 +82,7 @@ impl Pending {
                         .map(|is_asked| is_asked.then_some(seq));
                 changes.hold_timeout = body.hold_timeout_seconds.map(|seconds| (seq, seconds));
                 changes.release = body.release_inherited_holds.then_some(seq);
+                changes.own_timeouts = body.own_hold_timeouts.then_some(seq);
                 let is_ready = if body.production { journal.ensure_ready_for_production() } else { Ok(()) };
                 let judged = is_ready
                     .and_then(|()| journal.options.judge(&body, journal.days.first_without_postings()));
@@ -127,6 +130,10 @@ impl Pending {
         journal.renew_default_floor();
         if let Some((seq, seconds)) = changes.hold_timeout {
             journal.options.timeouts.set(seq, log_index, seconds, &journal.holds);
+        }
+        if let Some(seq) = changes.own_timeouts {
+            journal.options.timeouts.own_from.get_or_insert([seq, log_index]);
+            journal.balances.lists_unused = true;
         }
         if let Some(seq) = changes.release {
             journal.options.timeouts.released_at = seq;

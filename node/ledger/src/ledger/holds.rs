@@ -19,11 +19,18 @@ pub(super) struct Hold {
     pub(super) key: Box<str>,
     /// None: it does not expire.
     pub(super) expires_on: Option<BusinessDate>,
+    /// Its own time-out. Then it has no expiry date.
+    pub(super) timeout_seconds: Option<u32>,
     /// One for each posting of the entry, in its order; the amounts are what is left.
     pub(super) lines: Box<[Line]>,
 }
 
 impl Hold {
+    /// Whether the journal's time-out applies to it.
+    pub(super) const fn follows_journal(&self) -> bool {
+        self.expires_on.is_none() && self.timeout_seconds.is_none()
+    }
+
     /// Whether it can no longer be posted.
     pub(super) fn is_expired(&self, date: BusinessDate) -> bool {
         self.expires_on.is_some_and(|expires_on| expires_on < date)
@@ -75,6 +82,10 @@ pub(super) struct Holds {
 pub(super) type Frozen = (u64, Option<Hold>);
 
 impl Holds {
+    pub(super) fn count(&self) -> usize {
+        self.open.len()
+    }
+
     pub(super) fn get(&self, seq: u64) -> Option<&Hold> {
         self.open.get(&seq)
     }

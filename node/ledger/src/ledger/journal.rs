@@ -273,11 +273,11 @@ impl Journal {
         Some([self.options.unique_references?.seq, self.options.payment_rules?.seq])
     }
 
-    /// Whether an amendment has ever set a time-out for its holds.
+    /// Whether an amendment has ever set or permitted a time-out for its holds.
     #[doc(hidden)]
     #[must_use]
     pub fn has_hold_timeouts(&self) -> bool {
-        self.options.timeouts.periods().next().is_some()
+        self.options.timeouts.periods().next().is_some() || self.options.timeouts.own_from.is_some()
     }
 
     /// The accounts to which only clearing operators may post.
@@ -432,6 +432,12 @@ impl Journal {
             production_from: Since::seq_at(self.options.production, shown),
             hold_timeout_seconds: self.options.timeouts.seconds_at(shown),
             hold_timeout_from: self.options.timeouts.first_seq_at(shown),
+            own_hold_timeouts_from: self
+                .options
+                .timeouts
+                .own_from
+                .filter(|[_, log_index]| *log_index <= shown)
+                .map_or(0, |[seq, _]| seq),
             ..v1::Journal::default()
         };
         settings.rules.to_proto(&mut journal);

@@ -91,6 +91,7 @@ impl Options {
 
     pub(super) const fn needed_level(&self) -> u16 {
         match (self.has_level_two_entries, self.plain_names) {
+            _ if self.timeouts.own_from.is_some() => level::OWN_TIMEOUTS,
             _ if self.payment_rules.is_some() => level::PAYMENT_RULES,
             _ if self.has_clauses || self.has_rules() || self.timeouts.is_used() => level::CLEARING_RULES,
             _ if self.has_corrections => level::CORRECTIONS,

@@ -4,6 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use tercet_proto::canonical::EntryView;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
@@ -52,7 +55,52 @@ pub struct HoldSurvey {
 }
 
 #[doc(hidden)]
+impl Journal {
+    /// Whether its holds may state their own time-out.
+    #[must_use]
+    pub const fn has_own_timeouts(&self) -> bool {
+        self.options.timeouts.own_from.is_some()
+    }
+
+    /// The refusal is never recorded: older verifiers could not read the entry.
+    pub(super) fn ensure_timeout_permitted(&self, hold: &EntryView<'_>) -> Result<(), Refusal> {
+        if self.has_own_timeouts() || hold.extras().timeout_seconds().is_none() {
+            return Ok(());
+        }
+        let why = "the journal must permit that first: see `tercet journal amend --own-hold-timeouts`";
+        Err(Refusal::new(Reason::KindInvalid, "hold.timeout_seconds", why))
+    }
+
+    /// The holds behind the seq `after`, each with its own time-out.
+    pub fn own_timeouts(&self, after: u64) -> impl Iterator<Item = (u64, Option<u32>)> {
+        self.holds.after(after).map(|(seq, hold)| (seq, hold.timeout_seconds))
+    }
+
+    /// The first hold behind `after`, and up to `through`, that has neither an expiry date nor its own time-out.
+    #[must_use]
+    pub fn first_plain_hold(&self, after: u64, through: u64) -> Option<u64> {
+        let mut holds = self.holds.after(after).take_while(|(seq, _)| *seq <= through);
+        holds.find(|(_, hold)| hold.follows_journal()).map(|(seq, _)| seq)
+    }
+
+    #[must_use]
+    pub fn has_hold(&self, seq: u64) -> bool {
+        self.holds.get(seq).is_some()
+    }
+
+    #[must_use]
+    pub fn hold_count(&self) -> usize {
+        self.holds.count()
+    }
+}
+
+#[doc(hidden)]
 impl Ledger {
+    /// The journals whose holds may state their own time-out.
+    pub fn journals_with_own_timeouts(&self) -> impl Iterator<Item = &Journal> {
+        self.journals.iter().filter(|journal| journal.has_own_timeouts())
+    }
+
     /// The periods with a time-out that have open holds or can get some, each with its journal.
     pub fn timeout_periods(&self) -> impl Iterator<Item = (&Journal, TimeoutPeriod)> {
         self.journals.iter().flat_map(|journal| {
@@ -93,7 +141,11 @@ fn after_seconds(at_us: i64, seconds: u32) -> i64 {
 
 impl TimedHolds<'_> {
     fn seconds_of(&self, seq: u64, hold: &Hold) -> Option<u32> {
-        self.journal.options.timeouts.seconds_of(seq).filter(|_| hold.expires_on.is_none())
+        if hold.follows_journal() {
+            self.journal.options.timeouts.seconds_of(seq)
+        } else {
+            hold.timeout_seconds
+        }
     }
 
     fn recorded_at_us(&self, seq: u64) -> Result<i64, LedgerError> {
@@ -137,7 +189,9 @@ impl TimedHolds<'_> {
                 *after = seq - 1;
                 return Ok(found);
             }
-            let Some(seconds) = self.seconds_of(seq, hold) else { continue };
+            let Some(seconds) = self.seconds_of(seq, hold).filter(|_| hold.follows_journal()) else {
+                continue;
+            };
             if self.is_suspended(seq, hold)? {
                 continue;
             }
@@ -149,6 +203,16 @@ impl TimedHolds<'_> {
         }
         *after = due.through;
         Ok(found)
+    }
+
+    /// Whether a hold may be voided whose own time-out has passed on the monotonic clock. `now_us` is the wall clock.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn is_due(&self, seq: u64, now_us: i64) -> Result<bool, LedgerError> {
+        let Some(hold) = self.journal.holds.get(seq) else { return Ok(false) };
+        let Some(seconds) = hold.timeout_seconds else { return Ok(false) };
+        Ok(!self.is_suspended(seq, hold)? && after_seconds(self.recorded_at_us(seq)?, seconds) <= now_us)
     }
 
     /// Adds some more holds to a survey. False: it is complete.

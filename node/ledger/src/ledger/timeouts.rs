@@ -10,6 +10,8 @@ use super::holds::Holds;
 
 /// The newest rules are kept even without open holds, for readers who are not shown the last amendments yet.
 const NEWEST_KEPT: usize = 8;
+/// This bit in the stored number of rules says that [`Timeouts::own_from`] follows.
+const HAS_OWN: u64 = 1 << 63;
 
 /// One amendment.
 #[derive(Debug, Clone, Copy)]
@@ -35,11 +37,13 @@ pub(super) struct Timeouts {
     rules: Vec<Rule>,
     /// The seq of the last amendment that has released inherited holds. 0: none has.
     pub(super) released_at: u64,
+    /// The seq and the log index of the amendment that lets holds state their own time-out.
+    pub(super) own_from: Option<[u64; 2]>,
 }
 
 impl Timeouts {
     pub(super) const fn is_used(&self) -> bool {
-        !self.rules.is_empty() || self.released_at > 0
+        !self.rules.is_empty() || self.released_at > 0 || self.own_from.is_some()
     }
 
     /// Adds a rule, and forgets old ones whose holds have all ended.
@@ -80,9 +84,11 @@ impl Timeouts {
         timed.map(|(rule, end)| TimeoutPeriod { seqs: rule.seq..=end, seconds: rule.seconds })
     }
 
-    /// The seq of the release u64; rules u64 count, each: seq u64, log index u64, seconds u32.
+    /// The seq of the release u64; number of rules u64 (see [`HAS_OWN`]); each rule: seq u64, log index u64, seconds u32.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend([self.released_at, self.rules.len() as u64].map(u64::to_le_bytes).as_flattened());
+        let count = self.rules.len() as u64 | self.own_from.map_or(0, |_| HAS_OWN);
+        out.extend([self.released_at, count].map(u64::to_le_bytes).as_flattened());
+        out.extend(self.own_from.into_iter().flatten().flat_map(u64::to_le_bytes));
         for rule in &self.rules {
             out.extend([rule.seq, rule.log_index].map(u64::to_le_bytes).as_flattened());
             out.extend(rule.seconds.to_le_bytes());
@@ -91,8 +97,13 @@ impl Timeouts {
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let (released_at, count) = (reader.u64("")?, reader.u64("")?);
+        let own_from = if count & HAS_OWN == 0 { None } else { Some([reader.u64("")?, reader.u64("")?]) };
         let rule =
             |_| Ok(Rule { seq: reader.u64("")?, log_index: reader.u64("")?, seconds: reader.u32("")? });
-        Ok(Self { rules: (0..count).map(rule).collect::<Result<_, CanonicalError>>()?, released_at })
+        Ok(Self {
+            rules: (0..count & !HAS_OWN).map(rule).collect::<Result<_, CanonicalError>>()?,
+            released_at,
+            own_from,
+        })
     }
 }

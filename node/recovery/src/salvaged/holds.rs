@@ -25,7 +25,9 @@ pub async fn mark_holds<'a>(
         return Ok(true);
     }
     let business_date = match client.get_journal(journal).await {
-        Ok(settings) if settings.hold_timeout_from > 0 => settings.business_date,
+        Ok(settings) if settings.hold_timeout_from > 0 || settings.own_hold_timeouts_from > 0 => {
+            settings.business_date
+        }
         Ok(_) => return Ok(true),
         // A caller who may only write can still append a list. If there is no such journal, that append says so.
         Err(ClientError::Refused(refusal))

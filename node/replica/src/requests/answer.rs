@@ -41,6 +41,7 @@ pub async fn answer<W: Forward>(
         Question::Sessions(request) => {
             Answer::Sessions(clearing::list_sessions(replica, way, asker, request).await?.0)
         }
+        Question::Range(request) => Answer::Range(read::get_range(replica, way, asker, request).await?.0),
         Question::Positions(request) => {
             Answer::Positions(clearing::get_positions(replica, way, asker, request).await?.0)
         }

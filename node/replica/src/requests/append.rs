@@ -11,15 +11,14 @@ mod held_returns;
 mod receipts;
 mod review;
 mod seal;
+mod system;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 
 use tercet_ledger::doubts::Ending;
-use tercet_proto::canonical::{
-    BusinessDate, CurrencySpec, JournalRules, JournalSettings, Refused, hidden_accounts,
-};
+use tercet_proto::canonical::{Refused, hidden_accounts};
 use tercet_proto::limits::{
     MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
 };
@@ -33,13 +32,14 @@ use tokio::sync::Semaphore;
 pub use self::bundle::append_bundle;
 pub use self::create::create_journal;
 use self::receipts::receipts;
-use super::level::{CORRECTIONS, LEVEL_TWO_KINDS, NET_LIMITS, PRODUCTION, at_level};
+pub use self::system::append_to_system;
+use super::level::{CORRECTIONS, LEVEL_TWO_KINDS, NET_LIMITS, OWN_TIMEOUTS, PRODUCTION, at_level};
 use super::reader::{journal_not_found, look_up_in_turn};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
 use super::{Caller, Forward, refuse};
 use crate::admission::Permit;
-use crate::ledger::{Command, Journal, LedgerError, Outcome, PreparedCommand};
+use crate::ledger::{Journal, LedgerError, Outcome, PreparedCommand};
 use crate::placement::Class;
 use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::network::upload::WHOLE_BYTES_MAX;
@@ -51,8 +51,6 @@ use crate::replica::Replica;
 const LARGEST_TARGET_BYTES: usize = 11 << 10;
 /// How often a request is proposed for which witnesses were missing. What was missing is applied by the second time.
 const WITNESS_TRIES: usize = 4;
-/// The business date of the system's journals: before every entry.
-const BEGINNING: &str = "2000-01-01";
 
 /// Appends a request's entries.
 ///
@@ -76,6 +74,8 @@ pub(super) struct Admitted {
     pub(super) request: v1::AppendRequest,
     /// Whether a bundle without an answer may have booked it.
     pub(super) is_attempted: bool,
+    /// Whether a hold states its own time-out, and this node has not heard of the level for that. Later such holds travel in bundles.
+    awaits_level: bool,
     prepared: Arc<PreparedCommand>,
     bytes: usize,
     _permit: Permit,
@@ -100,7 +100,10 @@ impl Admitted {
         doubts::ensure_waivers_have_reasons(&request)?;
         let bytes = bytes_in_work(&request, &prepared);
         let _permit = replica.admission.admit(bytes)?;
-        Ok(Self { request, is_attempted: false, prepared, bytes, _permit, geo_share: None })
+        let awaits_level =
+            request.entries.iter().any(|entry| matches!(entry.body, Some(v1::entry::Body::Hold(_))))
+                && replica.ensure_level(OWN_TIMEOUTS.0, "").is_err();
+        Ok(Self { request, is_attempted: false, awaits_level, prepared, bytes, _permit, geo_share: None })
     }
 
     pub(super) fn len_bytes(&self) -> usize {
@@ -155,6 +158,9 @@ impl Admitted {
         if matches!(&first.body, Some(v1::entry::Body::Amendment(amendment)) if amendment.production) {
             return Some(PRODUCTION);
         }
+        if self.awaits_level || clearing::permits_own_timeouts(&self.request) {
+            return Some(OWN_TIMEOUTS);
+        }
         if let Some(field) = clearing::field_of_level_four(&self.request) {
             return Some((crate::level::CLEARING_RULES, field));
         }
@@ -185,6 +191,9 @@ async fn append_checked(
     match checked.await {
         Ok(prepared) => {
             let answer = append_here(replica, group, request, prepared).await;
+            if clearing::permits_own_timeouts(request) {
+                replica.wake_hold_timers();
+            }
             review::Review { replica, group, author, request }.complete(answer)
         }
         Err(NoReadPoint::NotLeader(_)) => Local::NotLeader,
@@ -225,60 +234,6 @@ fn bytes_in_work(request: &v1::AppendRequest, prepared: &PreparedCommand) -> usi
     let bytes = prepared.len_bytes();
     // The largest request must always find room in a node that does nothing else.
     bytes.max((bytes + targets).min(MAX_REQUEST_BYTES))
-}
-
-/// Appends to one of the system's own journals. The first entry creates the journal. Like the cluster's other settings, these few entries
-/// may use the disk's reserve: an operator must be able to act when the disks are full.
-///
-/// # Errors
-/// The reason for refusing the request.
-pub async fn append_to_system<W: Forward>(
-    replica: &Replica,
-    way: &W,
-    caller: &Caller,
-    request: &v1::AppendRequest,
-) -> Result<v1::AppendResponse, W::Refused> {
-    let prepared = Arc::new(PreparedCommand::system_append(request, caller.author()).map_err(refuse)?);
-    let zero = replica.group_zero().map_err(refuse)?;
-    let effect = Effect::Writes(prepared.len_bytes());
-    let local = || append_to_system_here(replica, &zero, request, prepared.clone());
-    let forward = |to| way.append(to, caller, request, effect);
-    route(replica, &zero, caller.hops, effect, local, forward).await
-}
-
-async fn append_to_system_here(
-    replica: &Replica,
-    zero: &Arc<Group>,
-    request: &v1::AppendRequest,
-    prepared: Arc<PreparedCommand>,
-) -> Local<v1::AppendResponse> {
-    if zero.state().ledger().journal(&request.journal).is_none() {
-        let settings = match system_journal(&request.journal) {
-            Ok(settings) => settings,
-            Err(refusal) => return Local::Refused(refusal),
-        };
-        let adopt = Command::AdoptJournal { name: request.journal.clone(), group: 0 };
-        for command in [adopt, Command::CreateJournal(settings)] {
-            match zero.carry_out(&command).await {
-                Ok(()) => {}
-                Err(refusal) if refusal.reason == Reason::NoLeader => return Local::NotLeader,
-                Err(refusal) => return Local::Refused(refusal),
-            }
-        }
-    }
-    propose_here(replica, zero, request, prepared).await
-}
-
-fn system_journal(name: &str) -> Result<JournalSettings, Refusal> {
-    let beginning = BusinessDate::parse(BEGINNING);
-    Ok(JournalSettings {
-        name: name.to_owned(),
-        // ISO 4217's code for "no currency": the entries are notes.
-        currencies: vec![CurrencySpec { code: *b"XXX", digits: 0 }],
-        class: v1::DurabilityClass::City,
-        business_date: beginning.ok_or_else(|| Refusal::new(Reason::Internal, "", "no date"))?,
-        rules: JournalRules::default(),
-    })
 }
 
 async fn append_here(
@@ -426,6 +381,8 @@ async fn propose_linked(
     request: &v1::AppendRequest,
     prepared: &PreparedCommand,
 ) -> Proposed {
+    let posted = replica.posts_to_check(group, std::iter::once(request));
+    replica.void_if_due(group, &request.journal, posted).await;
     for _ in 0..WITNESS_TRIES {
         let complete = async {
             let witnesses = witnesses(group, &request.journal, links_of(request).collect()).await?;

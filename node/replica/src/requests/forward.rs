@@ -124,6 +124,7 @@ impl Forward for Peers {
             Question::Holds(request) => ask!(request, Holds, list_holds),
             Question::Session(request) => ask!(request, Session, get_session),
             Question::Positions(request) => ask!(request, Positions, get_positions),
+            Question::Range(request) => ask!(request, Range, get_range),
             Question::Sessions(request) => ask!(request, Sessions, list_sessions),
         }
     }

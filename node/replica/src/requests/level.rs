@@ -25,6 +25,9 @@ pub(super) const NET_LIMITS: (u16, &str) = (crate::level::NET_LIMITS, "net_limit
 /// The same for a production journal.
 pub(super) const PRODUCTION: (u16, &str) = (crate::level::PRODUCTION, "production");
 
+/// The same for holds that state their own time-out.
+pub(super) const OWN_TIMEOUTS: (u16, &str) = (crate::level::OWN_TIMEOUTS, "own_hold_timeouts");
+
 /// None: the cluster has the level that `field` needs, and the request goes on here. Otherwise the answer of the leader of group 0.
 pub(super) async fn at_level<T, E, F>(
     replica: &Replica,

@@ -59,4 +59,5 @@ questions! {
     Session: GetSessionRequest => Session;
     Positions: GetPositionsRequest => GetPositionsResponse;
     Sessions: ListSessionsRequest => ListSessionsResponse;
+    Range: GetRangeRequest => GetRangeResponse;
 }

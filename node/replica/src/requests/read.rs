@@ -27,6 +27,7 @@ use crate::placement::{Class, Watermarks};
 use crate::raft::group::{Group, NoReadPoint};
 use crate::replica::Replica;
 pub(super) use crate::replica::cursor::internal;
+use crate::replica::cursor::mark;
 
 /// Memory for making one journal of a listing: its settings, twice.
 const JOURNAL_BYTES: usize = 1_536;
@@ -246,6 +247,50 @@ pub async fn get_entry<W: Forward>(
     group.wait_placed(class, owed, REQUEST_TIMEOUT).await.map_err(refuse)?;
     let room = held.map(|held| held.shrunk(entry.encoded_len()));
     Ok((entry, room))
+}
+
+/// The first seq that was recorded at `at_us` or later, or else the one behind `head`. Recorded times never fall.
+fn first_seq_since(group: &Group, journal: &str, head: u64, at_us: i64) -> Result<u64, Refusal> {
+    let (mut low, mut high) = (1, head + 1);
+    while low < high {
+        let middle = mark(group, journal, low + (high - low) / 2)?;
+        if middle.recorded_at_us < at_us {
+            low = middle.last_seq() + 1;
+        } else {
+            high = middle.first_seq;
+        }
+    }
+    Ok(high)
+}
+
+/// GetRange. Its answer needs no reserved memory.
+///
+/// # Errors
+/// The reason for refusing the request.
+#[doc(hidden)]
+pub async fn get_range<W: Forward>(
+    replica: &Replica,
+    way: &W,
+    asker: &Asker,
+    request: &v1::GetRangeRequest,
+) -> Result<(v1::GetRangeResponse, Option<Held>), W::Refused> {
+    let wanted = consistency(request.consistency).map_err(refuse)?;
+    let v1::GetRangeRequest { journal, since_us, until_us, .. } = request.clone();
+    if since_us.zip(until_us).is_some_and(|(since, until)| until < since) {
+        return Err(refuse(Refusal::new(Reason::RangeInvalid, "until_us", "the span ends before it begins")));
+    }
+    replica.ensure_level(crate::level::TIME_RANGES, "").map_err(refuse)?;
+    let group = group_of_journal(replica, way, asker.caller.hops, &journal).await?;
+    let shown = group.clone();
+    let show = move |point: Watermarks| -> Result<v1::GetRangeResponse, Refusal> {
+        let head = head_at(&shown.state().ledger(), &journal, point)?.seq;
+        let end = until_us.map_or(Ok(head + 1), |at_us| first_seq_since(&shown, &journal, head, at_us))?;
+        let first_seq = since_us.map_or(Ok(1), |at_us| first_seq_since(&shown, &journal, end - 1, at_us))?;
+        Ok(v1::GetRangeResponse { first_seq, count: end - first_seq })
+    };
+    let asked = Asked { asker, group: &group, journal: Some(&request.journal), wanted };
+    let range = read_at(replica, asked, show, |to| way.read(to, asker.caller.hops, request)).await?;
+    Ok((range, None))
 }
 
 /// The page size for a request: the default if it names none.

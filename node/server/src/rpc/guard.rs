@@ -42,7 +42,7 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
             "tercet.v1.Ledger",
             "GetJournal" | "ListJournals" | "GetEntry" | "Read" | "Tail" | "GetBalances" | "GetAccount"
             | "ListAccounts" | "ListHolds" | "GetSession" | "GetPositions" | "StreamBalances" | "GetDay"
-            | "GetStatement" | "FindEntries" | "ListSessions" | "PlanSettlement",
+            | "GetStatement" | "FindEntries" | "ListSessions" | "PlanSettlement" | "GetRange",
         ) => Act::Read,
         ("tercet.v1.Admin", "GetStatus" | "GetTopology") => Act::Enter,
         (

@@ -53,6 +53,7 @@ impl v1::ledger_server::Ledger for LedgerService {
         get_account(v1::GetAccountRequest) -> v1::Account;
         list_accounts(v1::ListAccountsRequest) -> v1::ListAccountsResponse;
         list_holds(v1::ListHoldsRequest) -> v1::ListHoldsResponse;
+        get_range(v1::GetRangeRequest) -> v1::GetRangeResponse;
         get_session(v1::GetSessionRequest) -> v1::Session;
         list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse;
         plan_settlement(v1::PlanSettlementRequest) -> v1::SettlementPlan;

@@ -346,6 +346,13 @@ impl LedgerService {
         read_of!(self, request, clearing::get_session)
     }
 
+    pub(super) async fn get_range(
+        &self,
+        request: Request<v1::GetRangeRequest>,
+    ) -> Result<Response<v1::GetRangeResponse>, Status> {
+        read_of!(self, request, read::get_range)
+    }
+
     pub(super) async fn list_sessions(
         &self,
         request: Request<v1::ListSessionsRequest>,

@@ -346,6 +346,13 @@ impl v1::ledger_server::Ledger for Node {
         Err(not_served())
     }
 
+    async fn get_range(
+        &self,
+        _: Request<v1::GetRangeRequest>,
+    ) -> Result<Response<v1::GetRangeResponse>, Status> {
+        Err(not_served())
+    }
+
     async fn list_sessions(
         &self,
         _: Request<v1::ListSessionsRequest>,

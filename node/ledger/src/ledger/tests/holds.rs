@@ -6,7 +6,7 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
 use tercet_proto::v1::link::Relation;
-use tercet_proto::v1::{AccountRule, Amendment, Cutoff, Entry, Limit, Link, SessionClose};
+use tercet_proto::v1::{AccountRule, Amendment, Cutoff, Entry, HoldTerms, Limit, Link, SessionClose};
 
 use super::clearing_rules::{append, control, declare, house, link, paid, send};
 use super::support::{Replica, payment, request, settings, takeover};
@@ -68,6 +68,34 @@ fn a_hold_keeps_the_timeout_that_it_was_booked_with() {
     assert!(due(&replica, 30, false).is_empty());
     assert_eq!(due(&replica, 60, false), ["quick"]);
     assert_eq!(due(&replica, 86_400, false), ["slow", "quick"]);
+}
+
+#[test]
+fn an_own_timeout_needs_a_permit_replaces_the_journals_and_waits_for_a_recovery() {
+    let mut replica = house();
+    let timed = |timeout_seconds| Entry {
+        kind: Kind::Hold.into(),
+        body: Some(Body::Hold(Box::new(HoldTerms { timeout_seconds }))),
+        ..paid("own", "C", 1)
+    };
+    set_timeout(&mut replica, 5);
+    assert_eq!(append(&mut replica, &timed(60)), Some(Reason::KindInvalid));
+    amend(&mut replica, Amendment { own_hold_timeouts: true, ..Default::default() });
+    restart(&mut replica);
+    assert_eq!(append(&mut replica, &timed(60)), None);
+    let due_us = replica.ledger.recorded_at_us() + 60_000_000;
+    assert_eq!(append(&mut replica, &timed(59)), Some(Reason::KeyConflict));
+    replica.command(&Command::OpenEpoch(Box::new(takeover(Epoch::FIRST))));
+    restart(&mut replica);
+    assert!(due(&replica, 600, false).is_empty());
+    let journal = replica.ledger.journal("j").unwrap();
+    let seq = replica.ledger.locate_key("j", "own").unwrap().unwrap();
+    for (now_us, is_recovering, is_due) in
+        [(due_us - 1, false, false), (due_us, false, true), (due_us, true, false)]
+    {
+        let holds = replica.ledger.timed_holds(journal, is_recovering).unwrap();
+        assert_eq!(holds.is_due(seq, now_us).unwrap(), is_due);
+    }
 }
 
 #[test]

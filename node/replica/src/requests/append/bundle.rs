@@ -187,6 +187,11 @@ async fn propose(
 ) -> v1::PeerBundleAnswer {
     let deadline = Instant::now() + effect_of(requests).patience();
     let (mut commands, mut bytes, mut follows_plain) = (Vec::with_capacity(requests.len()), 0, false);
+    let posted = replica.posts_to_check(group, requests.iter().map(|one| &one.request));
+    if !posted.is_empty() {
+        _ = timeout_at(deadline, Box::pin(replica.void_if_due(group, &requests[0].request.journal, posted)))
+            .await;
+    }
     let mut targets = timeout_at(deadline, Targets::read(group, requests)).await.unwrap_or_default();
     for one in requests {
         let is_plain = is_plain(group, one);

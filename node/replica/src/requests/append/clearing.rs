@@ -40,6 +40,11 @@ pub(super) fn field_of_level_four(request: &v1::AppendRequest) -> Option<&'stati
     }
 }
 
+/// Whether it is the amendment that lets holds state their own time-out.
+pub(super) fn permits_own_timeouts(request: &v1::AppendRequest) -> bool {
+    matches!(request.entries.first().and_then(|entry| entry.body.as_ref()), Some(Body::Amendment(it)) if it.own_hold_timeouts)
+}
+
 /// From level 5 on, an amendment for unique references includes the payment rules. Other commands stay as they are.
 pub(super) fn with_payment_rules(
     replica: &Replica,
