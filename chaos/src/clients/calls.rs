@@ -13,6 +13,7 @@ use super::adapter::{Finding, require};
 use super::protocol::{Reply, encode};
 use super::reference;
 use super::stage::{DATE, PATIENT, Stage, payment, replied, request};
+use crate::output::print;
 use crate::workload::{JOURNAL, journal};
 
 /// The fields of these answers that version 0.3.0 did not have.
@@ -51,6 +52,7 @@ pub(super) async fn calls(stage: &Stage<'_>) -> Result<()> {
 
     refusals(stage).await?;
     look_ups(stage).await?;
+    Box::pin(timed_calls(stage)).await?;
 
     let head = stage.head().await?.seq;
     let read = v1::ReadRequest { journal: JOURNAL.to_owned(), from_seq: 2, ..Default::default() };
@@ -117,6 +119,51 @@ async fn look_ups(stage: &Stage<'_>) -> Result<()> {
     let references = vec!["E2E/1".to_owned(), "largest".to_owned()];
     let asked = v1::FindEntriesRequest { journal: journal(), references, ..Default::default() };
     same::<v1::FindEntriesResponse>(stage, "FindEntries", &asked, "FindEntriesResponse").await
+}
+
+/// A hold with its own time-out, and the seqs of a span of time. They use a journal of their own, which older clients never read.
+async fn timed_calls(stage: &Stage<'_>) -> Result<()> {
+    const NAME: &str = "timed";
+    let observer = stage.cluster.observer();
+    let append = |entry: v1::Entry| v1::AppendRequest { journal: NAME.to_owned(), ..request(vec![entry]) };
+    observer.create_journal(journal(NAME, v1::DurabilityClass::City)).await?;
+    let permit = v1::Entry {
+        key: "permit".to_owned(),
+        kind: Kind::Amendment.into(),
+        business_date: DATE.to_owned(),
+        body: Some(Body::Amendment(Box::new(v1::Amendment {
+            own_hold_timeouts: true,
+            ..Default::default()
+        }))),
+        ..Default::default()
+    };
+    observer.append(append(permit)).await?;
+    let asked = v1::GetJournalRequest { name: NAME.to_owned(), ..Default::default() };
+    if let Reply::Ok { response } = stage.call("GetJournal", &asked).await?
+        && replied::<v1::Journal>(&response, "Journal")?.own_hold_timeouts_from == 0
+    {
+        print(
+            "warning    the client does not know HoldTerms and GetRange, which came with version 0.5.0"
+                .to_owned(),
+        )?;
+        return Ok(());
+    }
+    let hold = append(v1::Entry {
+        kind: Kind::Hold.into(),
+        body: Some(Body::Hold(Box::new(v1::HoldTerms { timeout_seconds: 86_400 }))),
+        ..payment("hold".to_owned(), "CD", "EF", 1)
+    });
+    let booked = observer.append(hold.clone()).await?;
+    // A client that drops the seconds gets a conflict, and one that does not hash them rejects the receipt.
+    let reply = stage.call("Append", &hold).await?;
+    require!(matches!(reply, Reply::Ok { .. }), "a repeated hold with its own time-out gave {reply}");
+    let at_us = booked.receipts.first().map(|receipt| receipt.recorded_at_us);
+    for (since_us, until_us) in [(at_us, None), (None, at_us)] {
+        let asked =
+            v1::GetRangeRequest { journal: NAME.to_owned(), since_us, until_us, ..Default::default() };
+        same::<v1::GetRangeResponse>(stage, "GetRange", &asked, "GetRangeResponse").await?;
+    }
+    Ok(())
 }
 
 /// Requires that the client's answer has every field that the harness gets when it asks the nodes itself.

@@ -147,6 +147,7 @@ pub(super) async fn call(client: &Client, method: &str, request: &Value) -> Resu
         }
         "Append" => encode(&client.append(decode(request, name)?).await?, "AppendResponse"),
         "GetEntry" => encode(&client.get_entry(decode(request, name)?).await?, "StoredEntry"),
+        "GetRange" => encode(&client.get_range(&decode(request, name)?).await?, "GetRangeResponse"),
         "GetBalances" => encode(&client.balances_page(decode(request, name)?).await?, "GetBalancesResponse"),
         "GetPositions" => {
             let request: v1::GetPositionsRequest = decode(request, name)?;

@@ -20,6 +20,7 @@ METHODS = {
     "GetJournal": "get_journal",
     "Append": "append_request",
     "GetEntry": "get_entry",
+    "GetRange": "get_range",
     "GetBalances": "get_balances",
     "GetPositions": "get_positions",
     "GetStatement": "get_statement",

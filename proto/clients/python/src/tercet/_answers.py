@@ -25,18 +25,20 @@ def _date(value: str) -> bytes:
 
 
 def content_hash(entry: v1.Entry) -> bytes:
-    """That of an entry without a body, as proto/WIRE.md defines it."""
+    """That of a hold, or of an entry without a body, as proto/WIRE.md defines it."""
     parts = [bytes([entry.kind]), _text(entry.key, 2), _date(entry.business_date), bytes([len(entry.postings)])]
     for posting in entry.postings:
         parts += struct.pack("<B3sQ", posting.side, posting.currency.encode(), posting.amount), _text(posting.account)
     given = enumerate(REFERENCES, 1) if entry.HasField("references") else ()
     references = [bytes([tag]) + _text(value) for tag, name in given if (value := getattr(entry.references, name))]
     has_link, payload = entry.HasField("link"), entry.payload
-    parts += bytes([len(references)]), *references, bytes([has_link + 2 * bool(entry.expires_on)])
+    parts += bytes([len(references)]), *references, bytes([has_link + 2 * bool(entry.expires_on) + 4 * entry.HasField("hold")])
     if has_link:
         parts += bytes([entry.link.relation]), _text(entry.link.key, 2), entry.link.content_hash
     if entry.expires_on:
         parts.append(_date(entry.expires_on))
+    if entry.HasField("hold"):
+        parts.append(struct.pack("<HI", 4, entry.hold.timeout_seconds))
     head = b"".join(parts) + struct.pack("<I", len(payload))
     content = struct.pack("<BI", 1, 5 + len(head) + len(payload)) + head + (hashlib.sha256(payload).digest() if payload else b"")
     return hashlib.sha256(content).digest()
@@ -48,7 +50,7 @@ def _is_receipt_for(receipt: v1.Receipt, request: v1.AppendRequest, entry: v1.En
     if receipt.HasField("refused") and request.on_refusal != v1.AppendRequest.RECORD:
         return False
     # The receipt of a key conflict has no hash. A node may complete a body, as with a currency's digits.
-    if not receipt.content_hash or entry.WhichOneof("body"):
+    if not receipt.content_hash or entry.WhichOneof("body") not in (None, "hold"):
         return True
     try:
         return bool(receipt.content_hash == content_hash(entry))

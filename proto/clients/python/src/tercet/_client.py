@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -13,6 +14,7 @@ from tercet._caller import Caller, Limits, Request
 from tercet._combiner import Combiner
 from tercet._errors import OutcomeUnknown
 from tercet._outcome import settle
+from tercet._ranges import microseconds, read_range
 from tercet._reader import Cursor, Reader, safe_head
 from tercet._router import Router, Target, log
 from tercet._search import search
@@ -165,6 +167,18 @@ class Client:
         """
         request = v1.ReadRequest(journal=journal, to_seq=to_seq, consistency=v1.LOCAL if local else v1.LINEARIZABLE)
         return Reader(self._caller, journal, after, request, geo)
+
+    def read_by_time(
+        self, journal: str, since: datetime | None = None, until: datetime | None = None, *, newest_first: bool = False
+    ) -> Iterator[v1.StoredEntry]:
+        """The entries that were recorded at `since` or later, and before `until`. You may stop iterating at any time. Needs level 5."""
+        found = self.get_range(v1.GetRangeRequest(journal=journal, since_us=microseconds(since), until_us=microseconds(until)))
+        seqs = range(found.first_seq, found.first_seq + found.count)
+        return read_range(lambda after, to_seq: self.read(journal, after, to_seq=to_seq), seqs, newest_first)
+
+    def get_range(self, request: v1.GetRangeRequest) -> v1.GetRangeResponse:
+        """The seqs of the entries that were recorded in a span of time. Needs level 5."""
+        return self._call("GetRange", request, v1.GetRangeResponse)
 
     def tail(self, journal: str, after: Cursor | None = None, *, geo: bool = False) -> Reader:
         """The entries behind `after`, or behind the present head, and all later ones until the reader is closed.

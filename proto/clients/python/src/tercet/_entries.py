@@ -40,10 +40,17 @@ def payment(key: str, business_date: str, payer: str, payee: str, amount: int, c
     return v1.Entry(key=key, kind=v1.Entry.PAYMENT, business_date=business_date, postings=postings)
 
 
-def hold(key: str, business_date: str, payer: str, payee: str, amount: int, currency: str, expires_on: str = "") -> v1.Entry:
-    """Reserves a payment without booking it."""
+def hold(
+    key: str, business_date: str, payer: str, payee: str, amount: int, currency: str, expires_on: str = "", *, timeout_seconds: int | None = None
+) -> v1.Entry:
+    """Reserves a payment without booking it.
+
+    `timeout_seconds` replaces the journal's time-out. Use it only if the journal has `own_hold_timeouts_from`, and keep it in a retry.
+    """
     entry = payment(key, business_date, payer, payee, amount, currency)
     entry.kind, entry.expires_on = v1.Entry.HOLD, expires_on
+    if timeout_seconds is not None:
+        entry.hold.timeout_seconds = timeout_seconds
     return entry
 
 

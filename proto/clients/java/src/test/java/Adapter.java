@@ -109,6 +109,8 @@ public final class Adapter {
         return client.append(request(command, AppendRequest.newBuilder()).build());
       case "GetEntry":
         return client.getEntry(request(command, GetEntryRequest.newBuilder()).build());
+      case "GetRange":
+        return client.getRange(request(command, GetRangeRequest.newBuilder()).build());
       case "GetBalances":
         return client.getBalances(request(command, GetBalancesRequest.newBuilder()).build());
       case "GetPositions":

@@ -53,7 +53,7 @@ final class Answers {
 
   private static boolean fits(AppendRequest request, Entry entry, Receipt receipt) {
     // The receipt of a key conflict has no hash. A node may complete a body, as with a currency's digits.
-    boolean hasOwnHash = !receipt.getContentHash().isEmpty() && entry.getBodyCase() == Entry.BodyCase.BODY_NOT_SET;
+    boolean hasOwnHash = !receipt.getContentHash().isEmpty() && (entry.hasHold() || entry.getBodyCase() == Entry.BodyCase.BODY_NOT_SET);
     return receipt.getKey().equals(entry.getKey()) && receipt.getJournal().equals(request.getJournal())
         && (!receipt.hasRefused() || request.getOnRefusal() == AppendRequest.OnRefusal.RECORD)
         && (!hasOwnHash || receipt.getContentHash().equals(Hashes.content(entry)));

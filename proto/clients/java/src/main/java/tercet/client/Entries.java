@@ -3,6 +3,7 @@ package tercet.client;
 import tercet.v1.Types.AccountRule;
 import tercet.v1.Types.Cutoff;
 import tercet.v1.Types.Entry;
+import tercet.v1.Types.HoldTerms;
 import tercet.v1.Types.Limit;
 import tercet.v1.Types.Link;
 import tercet.v1.Types.Posting;
@@ -27,6 +28,11 @@ public final class Entries {
   /** Reserves a payment without booking it. It does not expire unless {@code expires_on} is set. */
   public static Entry hold(String key, String businessDate, String payer, String payee, long amount, String currency) {
     return payment(key, businessDate, payer, payee, amount, currency).toBuilder().setKind(Entry.Kind.HOLD).build();
+  }
+
+  /** A hold with its own time-out. Use it only if the journal has {@code own_hold_timeouts_from}, and keep the seconds in a retry. */
+  public static Entry hold(String key, String businessDate, String payer, String payee, long amount, String currency, int timeoutSeconds) {
+    return hold(key, businessDate, payer, payee, amount, currency).toBuilder().setHold(HoldTerms.newBuilder().setTimeoutSeconds(timeoutSeconds)).build();
   }
 
   /** Books all that a hold has reserved. For a part, lower the amounts of the result. */

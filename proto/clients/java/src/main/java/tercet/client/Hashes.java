@@ -33,7 +33,7 @@ final class Hashes {
       given.getClearingSystemReference(), given.getUetr()};
   }
 
-  /** That of an entry without a body. */
+  /** That of a hold, or of an entry without a body. */
   static ByteString content(Entry entry) {
     // The version, and room for the length.
     Encoder out = new Encoder().number(1, 1).number(0, 4);
@@ -53,12 +53,15 @@ final class Hashes {
       }
     }
     boolean expires = !entry.getExpiresOn().isEmpty();
-    out.number((entry.hasLink() ? 1 : 0) + (expires ? 2 : 0), 1);
+    out.number((entry.hasLink() ? 1 : 0) + (expires ? 2 : 0) + (entry.hasHold() ? 4 : 0), 1);
     if (entry.hasLink()) {
       out.number(entry.getLink().getRelationValue(), 1).text(entry.getLink().getKeyBytes(), 2).bytes(entry.getLink().getContentHash());
     }
     if (expires) {
       out.date(entry.getExpiresOn());
+    }
+    if (entry.hasHold()) {
+      out.number(4, 2).number(entry.getHold().getTimeoutSeconds(), 4);
     }
     ByteString payload = entry.getPayload();
     int length = out.number(payload.size(), 4).size() + payload.size();

@@ -4,6 +4,7 @@ import com.google.protobuf.ByteString;
 import java.nio.file.Path;
 import java.security.KeyStore;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -27,6 +28,8 @@ import tercet.v1.LedgerOuterClass.GetEntryRequest;
 import tercet.v1.LedgerOuterClass.GetJournalRequest;
 import tercet.v1.LedgerOuterClass.GetPositionsRequest;
 import tercet.v1.LedgerOuterClass.GetPositionsResponse;
+import tercet.v1.LedgerOuterClass.GetRangeRequest;
+import tercet.v1.LedgerOuterClass.GetRangeResponse;
 import tercet.v1.LedgerOuterClass.GetSessionRequest;
 import tercet.v1.LedgerOuterClass.GetStatementRequest;
 import tercet.v1.LedgerOuterClass.GetStatementResponse;
@@ -253,6 +256,26 @@ public final class TercetClient implements AutoCloseable {
     }
     Cursor after = new Cursor(request.getFromSeq() == 0 ? 0 : request.getFromSeq() - 1, request.getAfterChainHash());
     return new EntryReader(caller, request.getJournal(), after, request, request.getDurabilityClass() == DurabilityClass.GEO);
+  }
+
+  /** The entries that were recorded at {@code since} or later, and before {@code until}. Null is no bound. Needs level 5. */
+  public RangeReader readByTime(String journal, Instant since, Instant until) throws TercetException {
+    return new RangeReader(this, journal, since, until, false);
+  }
+
+  /** As {@link #readByTime}, from the last entry backwards. */
+  public RangeReader readNewestFirst(String journal, Instant since, Instant until) throws TercetException {
+    return new RangeReader(this, journal, since, until, true);
+  }
+
+  /** The seqs of the entries that were recorded in a span of time. Needs level 5. */
+  public GetRangeResponse getRange(GetRangeRequest request) throws TercetException {
+    return Caller.await(getRangeAsync(request), false);
+  }
+
+  /** As {@link #getRange(GetRangeRequest)}, without blocking. */
+  public CompletableFuture<GetRangeResponse> getRangeAsync(GetRangeRequest request) {
+    return caller.read(new Request<>("GetRange", request.getJournal(), request, GetRangeResponse.parser()));
   }
 
   /** The entries behind a cursor, and all later ones until the reader is closed. */
