@@ -1,4 +1,5 @@
-//! Banks that pay in two phases: they reserve, and then post at once, post around the deadline, or never come back.
+//! Banks that pay in two phases: they reserve, and then post at once, post around the deadline, or never come back. Half of their holds state
+//! their own time-out.
 //!
 //! Invariants: by true time, no hold ends before its time-out; every hold ends, with the fate that its bank expects; a POST that was
 //! acknowledged is accepted again after a takeover has lost it.
@@ -84,7 +85,14 @@ impl House<'_> {
         if has_surplus {
             hold.postings.iter_mut().for_each(|posting| posting.amount *= 2);
         }
-        let deadline = Instant::now() + Duration::from_secs(self.script.hold_timeout_seconds.into());
+        let mut timeout_seconds = self.script.hold_timeout_seconds;
+        if self.draw(2) == 0 {
+            // Longer than the journal's, or shorter.
+            timeout_seconds = if timeout_seconds == 1 { 2 } else { 1 };
+            hold.body = Some(Body::Hold(Box::new(v1::HoldTerms { timeout_seconds })));
+            self.count("holds with their own time-out");
+        }
+        let deadline = Instant::now() + Duration::from_secs(timeout_seconds.into());
         Ok(self.append_as(WRITER, &hold).await.map(|receipt| {
             let relation = v1::link::Relation::Posts.into();
             post.link =
