@@ -16,7 +16,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, HashAlgorithm, LateRule};
 
 use crate::common::anyway::AnywayArgs;
-use crate::common::books::{ensure_level_four, ensure_no_old_node};
+use crate::common::books::{ensure_level, ensure_level_four, ensure_no_old_node};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::once::{append, append_named};
@@ -95,7 +95,7 @@ pub(crate) struct AmendArgs {
     name: JournalName,
     /// ISO 4217 code; may be given several times. Other currencies need their minor-unit digits, too: ABC:2
     #[arg(long = "add-currency", value_name = "CODE[:DIGITS]", value_delimiter = ',', value_parser = parse_currency)]
-    #[arg(required_unless_present_any = ["production", "session_caps", "unique_references", "settle_by_account", "hold_timeout", "release_inherited_holds"])]
+    #[arg(required_unless_present_any = ["production", "session_caps", "unique_references", "settle_by_account", "hold_timeout", "own_hold_timeouts", "release_inherited_holds"])]
     currencies: Vec<v1::Currency>,
     /// Makes it a production journal, for good, as class geo. `tercet journal check` lists what that needs and changes
     #[arg(long)]
@@ -112,6 +112,9 @@ pub(crate) struct AmendArgs {
     /// Voids each later hold without an expiry date that is still open after this time, from 1s to 24h; `off` stops that for later holds
     #[arg(long, value_name = "DURATION", value_parser = parse_hold_timeout)]
     hold_timeout: Option<u32>,
+    /// Lets each later hold state its own time-out, for good. `tercet verify` before 0.5.0 cannot check the journal then
+    #[arg(long)]
+    own_hold_timeouts: bool,
     /// Lets the holds time out that a takeover or a restore has suspended, although their POSTs may be among the lost entries
     #[arg(long)]
     release_inherited_holds: bool,
@@ -197,11 +200,15 @@ async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
     let amendment = v1::Amendment {
         production: args.production && !journal.production,
         hold_timeout_seconds: args.hold_timeout.filter(|seconds| *seconds != journal.hold_timeout_seconds),
+        own_hold_timeouts: args.own_hold_timeouts && journal.own_hold_timeouts_from == 0,
         release_inherited_holds: suspended > 0,
         unique_references: args.unique_references && lacks_unique_references(&client, &journal).await?,
         settle_by_account: args.settle_by_account && journal.settle_by_account_from == 0,
         ..still_to_amend(&journal, args.currencies, args.session_caps).unwrap_or_default()
     };
+    if amendment.own_hold_timeouts {
+        ensure_level(&client, tercet_ledger::level::OWN_TIMEOUTS).await?;
+    }
     if amendment.production {
         check::ensure_ready(&client, &args.endpoint, &journal).await?;
     }
@@ -389,6 +396,7 @@ fn rules_text(journal: &v1::Journal) -> String {
         ),
         (journal.settle_by_account_from > 0, "settlement by account"),
         (journal.hold_timeout_seconds > 0, timeout.as_str()),
+        (journal.own_hold_timeouts_from > 0, "holds may state a time-out"),
     ];
     let rules: Vec<&str> = rules.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
     if rules.is_empty() { "-".to_owned() } else { rules.join(", ") }

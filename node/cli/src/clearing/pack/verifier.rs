@@ -25,9 +25,9 @@ pub(super) struct Needs {
 
 impl Needs {
     pub(super) fn of_day(day: &Day) -> Self {
-        let release = if day.has_production_amendment { "0.5.0" } else { "0.4.0" };
-        let cause = if day.has_production_amendment {
-            Some("has the amendment that makes a production journal")
+        let release = if day.has_level_5_rules { "0.5.0" } else { "0.4.0" };
+        let cause = if day.has_level_5_rules {
+            Some("has an amendment or a hold with a rule of level 5")
         } else if day.has_level_4_rules {
             Some("has an amendment that turns on a rule of level 4")
         } else {

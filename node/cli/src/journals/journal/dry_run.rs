@@ -75,6 +75,9 @@ pub(super) async fn show(
         0 => "later holds would not time out".to_owned(),
         _ => format!("later holds without an expiry date would time out after {seconds}s"),
     }));
+    if amendment.own_hold_timeouts {
+        effects.push("later holds could state their own time-out".to_owned());
+    }
     if amendment.release_inherited_holds {
         effects.push(format!("{} would time out", counted(suspended, "suspended hold", "suspended holds")));
         doubts.push(
