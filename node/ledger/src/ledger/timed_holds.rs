@@ -163,6 +163,14 @@ impl TimedHolds<'_> {
             || self.ledger.locate_key(self.journal.name(), &salvaged_hold_key(&hold.key))?.is_some())
     }
 
+    /// All holds through this seq are suspended. Salvaged ones behind it may be, too.
+    #[must_use]
+    pub fn suspended_through(&self) -> u64 {
+        self.inherited_through
+            .filter(|inherited| self.journal.options.timeouts.released_at <= *inherited)
+            .unwrap_or(0)
+    }
+
     /// Adds the times to a listed hold.
     ///
     /// # Errors

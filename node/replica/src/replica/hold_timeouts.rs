@@ -104,9 +104,11 @@ pub(super) async fn run(replica: Arc<Replica>, group: u32) {
         let Ok(group) = replica.group(group) else { continue };
         let term = group.leading_term();
         let visible = group.visible();
+        let is_recovering = term.is_some() && replica.is_recovery_open();
         let sweeps = replica.with_clocks(&group, |clocks, ledger| {
             let round = Round::new(replica, &group);
-            let sweeps = clocks.advance(&round, ledger, visible, |id| term.is_some() && !busy.contains(id));
+            let sweeps = clocks
+                .advance(&round, ledger, visible, is_recovering, |id| term.is_some() && !busy.contains(id));
             pause = if clocks.ages.is_empty() && clocks.timers.is_empty() { IDLE_PAUSE } else { ROUND_PAUSE };
             sweeps
         });
@@ -236,6 +238,7 @@ impl Clocks {
         round: &Round<'_>,
         ledger: &Ledger,
         visible: Watermarks,
+        is_recovering: bool,
         is_wanted: impl Fn(&SweepId) -> bool,
     ) -> Vec<(SweepId, Sweep)> {
         // An index that cannot be read stops the group by itself.
@@ -245,6 +248,11 @@ impl Clocks {
                 .ok()
                 .flatten()
                 .map_or(0, |head| head.seq)
+        };
+        let suspended_through = |journal: &Journal| {
+            ledger
+                .timed_holds(journal, is_recovering && journal.hold_count() > 0)
+                .map_or(0, |holds| holds.suspended_through())
         };
         let (now, mut known, mut sweeps) = (round.now, std::mem::take(&mut self.ages), Vec::new());
         for (journal, period) in ledger.timeout_periods() {
@@ -256,16 +264,17 @@ impl Clocks {
             let through =
                 if Mutant::TimeoutEarly.is_planted() { placed } else { ages.older_than(now, duration) };
             let after = journal.first_plain_hold(after, through).map_or(after.max(through), |seq| seq - 1);
-            if after < through && is_wanted(&id) {
+            let start = after.max(suspended_through(journal));
+            if is_wanted(&id) && journal.first_plain_hold(start, through).is_some() {
                 let regardless_through = ages.older_than(now, duration + WALL_CLOCK_GRACE);
-                sweeps.push((id.clone(), round.sweep(&id.0, after, through, regardless_through)));
+                sweeps.push((id.clone(), round.sweep(&id.0, start, through, regardless_through)));
             }
             self.ages.insert(id, (ages, after));
         }
         for journal in ledger.journals_with_own_timeouts() {
             let id = (journal.name().clone(), OWN);
             let timers = self.timers.entry(id.0.clone()).or_default();
-            timers.advance(journal, placed_head(journal), now);
+            timers.advance(journal, placed_head(journal), suspended_through(journal), now);
             if is_wanted(&id)
                 && let Some(sweep) = round.sweep_listed(&id.0, timers, timers.due(now))
             {

@@ -95,6 +95,7 @@ fn an_own_timeout_needs_a_permit_replaces_the_journals_and_waits_for_a_recovery(
     {
         let holds = replica.ledger.timed_holds(journal, is_recovering).unwrap();
         assert_eq!(holds.is_due(seq, now_us).unwrap(), is_due);
+        assert_eq!(holds.suspended_through() >= seq, is_recovering);
     }
 }
 

@@ -19,12 +19,18 @@ pub(super) struct Timers {
     /// The holds through this seq were looked at.
     seen: u64,
     by_seq: BTreeMap<u64, Instant>,
+    /// Those behind `suspended_through`.
     by_time: BTreeSet<(Instant, u64)>,
+    suspended_through: u64,
 }
 
 impl Timers {
     /// Starts the timers of the holds through the seq `placed`, and forgets some whose holds have ended.
-    pub(super) fn advance(&mut self, journal: &Journal, placed: u64, now: Instant) {
+    pub(super) fn advance(&mut self, journal: &Journal, placed: u64, suspended_through: u64, now: Instant) {
+        if std::mem::replace(&mut self.suspended_through, suspended_through) != suspended_through {
+            self.by_time =
+                self.by_seq.range(suspended_through + 1..).map(|(seq, due)| (*due, *seq)).collect();
+        }
         let new = journal.own_timeouts(self.seen).take_while(|(seq, _)| *seq <= placed);
         for (seq, seconds) in new.take(STARTED_AT_ONCE) {
             self.seen = seq;
@@ -35,7 +41,7 @@ impl Timers {
                 now + Duration::from_secs(seconds.into())
             };
             self.by_seq.insert(seq, due);
-            self.by_time.insert((due, seq));
+            self.by_time.extend((seq > suspended_through).then_some((due, seq)));
         }
         while let Some(&(_, seq)) = self.by_time.first()
             && !journal.has_hold(seq)
