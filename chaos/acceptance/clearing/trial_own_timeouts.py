@@ -4,7 +4,7 @@ import json
 import time
 
 import pytest
-from kit import Cluster, Refused, eventually, postings, wait_for
+from kit import Cluster, Refused, eventually, postings, run_tercet, wait_for
 
 
 def hold(key, seconds, payer="A"):
@@ -34,13 +34,13 @@ def trial(dir):
             return caught.value
 
         def run(*line):
-            return RUN
+            return run_tercet(*line, "--journal", "j", "--endpoint", cluster["b1"].endpoint).stdout
 
         def read(*flags):
             return [int(json.loads(line)["seq"]) for line in run("read", *flags).splitlines()]
 
         eventually(lambda: client.create_journal("j"))
-        limits = [{"currency": CURRENCY, "floor": -500}]
+        limits = [{"currency": "CNY", "floor": -500}]
         append({"key": "bank", "kind": "ACCOUNT", "account": {"account": "C", "participant": "C", "role": "POSITION", "limits": limits}})
         assert refusal(hold("long", 3600)).reason == "KIND_INVALID"
         run("journal", "amend", "--own-hold-timeouts", "--hold-timeout", "1s")

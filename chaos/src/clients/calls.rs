@@ -125,6 +125,9 @@ async fn look_ups(stage: &Stage<'_>) -> Result<()> {
 async fn timed_calls(stage: &Stage<'_>) -> Result<()> {
     const NAME: &str = "timed";
     let observer = stage.cluster.observer();
+    if observer.topology().await?.level < u32::from(tercet_ledger::level::OWN_TIMEOUTS) {
+        return Ok(());
+    }
     let append = |entry: v1::Entry| v1::AppendRequest { journal: NAME.to_owned(), ..request(vec![entry]) };
     observer.create_journal(journal(NAME, v1::DurabilityClass::City)).await?;
     let permit = v1::Entry {
@@ -142,10 +145,7 @@ async fn timed_calls(stage: &Stage<'_>) -> Result<()> {
     if let Reply::Ok { response } = stage.call("GetJournal", &asked).await?
         && replied::<v1::Journal>(&response, "Journal")?.own_hold_timeouts_from == 0
     {
-        print(
-            "warning    the client does not know HoldTerms and GetRange, which came with version 0.5.0"
-                .to_owned(),
-        )?;
+        print("warning    the client does not know HoldTerms and GetRange, which came with version 0.5.0")?;
         return Ok(());
     }
     let hold = append(v1::Entry {

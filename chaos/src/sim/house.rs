@@ -51,7 +51,7 @@ use super::{Outcome, Tallied, panics, simulate};
 
 /// The mutants that only this simulation can find.
 #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 13] = [
+pub(super) const MUTANTS: [Mutant; 14] = [
     Mutant::RecordsTrusted,
     Mutant::ProgramsUnseen,
     Mutant::ReferencesUnclaimed,
@@ -65,6 +65,7 @@ pub(super) const MUTANTS: [Mutant; 13] = [
     Mutant::LostFilesIgnored,
     Mutant::TimeoutEarly,
     Mutant::InheritedHoldsTimeOut,
+    Mutant::OwnTimeoutEarly,
 ];
 
 const JOURNAL: &str = "house";

@@ -87,6 +87,7 @@ impl House<'_> {
         let amendment = v1::Amendment {
             session_caps: !script.is_production,
             hold_timeout_seconds: Some(script.hold_timeout_seconds),
+            own_hold_timeouts: true,
             unique_references: script.has_unique_references && !script.is_production,
             settle_by_account: script.settles_by_account && !script.is_production,
             ..Default::default()
