@@ -52,7 +52,7 @@ pub struct BalanceRow {
 /// A part of a listing of balances.
 #[derive(Debug, Default)]
 pub struct BalancePage {
-    /// Those in which something was posted or is held, by account, then currency.
+    /// Those in which something was posted or is held, or that have a floor, by account, then currency.
     pub rows: Vec<BalanceRow>,
     /// Account and currency of the last balance that was looked at, if there are more behind it.
     pub last: Option<(String, String)>,
@@ -89,8 +89,6 @@ pub(super) struct Balances {
     dates: Dates,
     caps: Caps,
     snapshots: Snapshots,
-    /// Whether listings of all accounts include the balances with a floor whose holds have all ended unpaid.
-    pub(super) lists_unused: bool,
 }
 
 /// A state of the balances that changes can be taken back to.
@@ -119,7 +117,6 @@ impl Balances {
             dates: [date; 2],
             caps: Caps::default(),
             snapshots: Snapshots::default(),
-            lists_unused: false,
         }
     }
 
@@ -433,8 +430,7 @@ impl Balances {
                 page.last = last.map(|(account, currency): (&str, &str)| (account.into(), currency.into()));
                 break;
             }
-            let with_unused = self.lists_unused || account.is_some();
-            page.rows.extend(self.state(number, (shown, date), None).row(name.0, name.1, with_unused));
+            page.rows.extend(self.state(number, (shown, date), None).row(name.0, name.1));
             last = Some(name);
         }
         page

@@ -332,7 +332,6 @@ impl Ledger {
         self.each_of_journals(TAG_OPTIONS, "options", index, &mut |journal, _, value| {
             journal.options.load(value)?;
             journal.renew_default_floor();
-            journal.balances.lists_unused = journal.has_own_timeouts();
             journal.days.widen(journal.options.currencies.len());
             Ok(())
         })?;

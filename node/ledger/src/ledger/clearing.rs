@@ -133,7 +133,6 @@ impl Pending {
         }
         if let Some(seq) = changes.own_timeouts {
             journal.options.timeouts.own_from.get_or_insert([seq, log_index]);
-            journal.balances.lists_unused = true;
         }
         if let Some(seq) = changes.release {
             journal.options.timeouts.released_at = seq;

@@ -91,9 +91,7 @@ impl Balances {
             if (number as usize) < listing.count {
                 let now = || self.state(number, (u64::MAX, listing.date), listing.open);
                 let (state, (account, currency)) = (saved.remove(&number).unwrap_or_else(now), split(key)?);
-                rows.extend(
-                    state.row(account, currency, self.lists_unused).map(|row| (row, state.available())),
-                );
+                rows.extend(state.row(account, currency).map(|row| (row, state.available())));
             }
         }
         let is_last = rest.next().is_none();

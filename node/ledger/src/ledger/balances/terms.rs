@@ -189,11 +189,11 @@ impl State {
         Available { to_pay: Some(to_pay), to_hold: to_hold.map(|room| room.max(0)) }
     }
 
-    /// None: nothing was posted, and nothing is held. `with_unused`: a balance with a floor has a row all the same.
-    pub(super) fn row(&self, account: &str, currency: &str, with_unused: bool) -> Option<BalanceRow> {
+    /// None: nothing was posted, nothing is held, and no floor says how much could be.
+    pub(super) fn row(&self, account: &str, currency: &str) -> Option<BalanceRow> {
         let Self { totals, held, floor, .. } = *self;
         let row = || BalanceRow { account: account.into(), currency: currency.into(), totals, held, floor };
-        (totals != Totals::default() || held != Totals::default() || with_unused && floor.is_some()).then(row)
+        (totals != Totals::default() || held != Totals::default() || floor.is_some()).then(row)
     }
 }
 
