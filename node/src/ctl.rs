@@ -318,6 +318,8 @@ mod tests {
             include_str!("../../docs/command-line.md"),
             include_str!("../../docs/developers/guarantees.md"),
             include_str!("../../docs/clearing/clearing.md"),
+            include_str!("../../docs/clearing/production.md"),
+            include_str!("../../docs/clearing/other-journals.md"),
             include_str!("../../docs/clearing/import.md"),
             include_str!("../../docs/clearing/spreadsheets.md"),
             include_str!("../../docs/clearing/settlement.md"),

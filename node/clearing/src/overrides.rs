@@ -3,6 +3,7 @@
 //! Invariants: no waiver is appended for a doubt that was not named; a repetition appends none; a dry run appends none.
 
 use serde_json::json;
+use tercet_ledger::doubts::without_remote_site;
 pub use tercet_ledger::doubts::{Doubt, Finding, Waiver};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
@@ -130,6 +131,19 @@ impl Overrides {
             }
         }
         Ok(())
+    }
+
+    /// Whether a step may go on without the remote site. In a production journal the waiver goes first, and an earlier one counts, too.
+    pub async fn may_stay_in_city(
+        &self,
+        client: &dyn Journals,
+        journal: &v1::Journal,
+        step: String,
+    ) -> Result<bool, ClientError> {
+        let finding = without_remote_site(step);
+        self.record(client, journal, std::slice::from_ref(&finding)).await?;
+        Ok(self.allows(Doubt::NoRemoteSite)
+            || journal.production && waiver(client, journal, &finding).await? == Waiver::Booked)
     }
 
     /// Runs an append, and again after each doubt of the leader that is named.

@@ -22,7 +22,7 @@ use crate::context::{Context, Host, Progress, Work};
 use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo};
 use crate::once;
-use crate::overrides::{Doubt, Finding, Waiver, waiver};
+use crate::overrides::Finding;
 
 /// Maximum number of times that a step is planned.
 const ATTEMPTS: usize = 20;
@@ -80,13 +80,9 @@ impl Conditions {
     }
 }
 
-/// Whether a step may go on without the remote site. In a production journal, the waiver goes first.
+/// Whether a step may go on without the remote site.
 pub(super) async fn may_stay_in_city(books: &Books<'_>, step: &str) -> Result<bool, Failure> {
-    let finding = [without_remote_site(step.to_owned())];
-    books.overrides.record(books.client, &books.journal, &finding).await?;
-    Ok(books.overrides.allows(Doubt::NoRemoteSite)
-        || books.journal.production
-            && waiver(books.client, &books.journal, &finding[0]).await? == Waiver::Booked)
+    Ok(books.overrides.may_stay_in_city(books.client, &books.journal, step.to_owned()).await?)
 }
 
 /// Appends the request of a step as class geo: files go out for it, so no takeover may lose it.

@@ -26,7 +26,11 @@ pub(super) async fn risks(
     risks: &mut List,
 ) -> Result<(), Failure> {
     let is_capped = |(name, net): (&String, &i128)| {
-        *net > 0 && books.banks.get(name).is_some_and(|account| floor_of(account, currency).is_some())
+        *net > 0
+            && books
+                .banks
+                .get(name)
+                .is_some_and(|account| books.journal.production || floor_of(account, currency).is_some())
     };
     let has_postings = |account: &&v1::Account| {
         balance_of(account, currency).is_some_and(|balance| balance.debits != "0" || balance.credits != "0")
@@ -108,7 +112,9 @@ async fn beyond_caps(
     let mut count = 0;
     for (name, payout) in &payouts {
         let Some(account) = books.banks.get(name) else { continue };
-        let Some(short) = short_by(account, currency, *payout)? else { continue };
+        let Some(short) = short_by(account, currency, *payout, books.journal.production.then_some(0))? else {
+            continue;
+        };
         count += 1;
         if count <= ACCOUNTS_SHOWN {
             let why = format!(
@@ -165,8 +171,15 @@ fn floor_of(account: &v1::Account, currency: &str) -> Option<i64> {
 }
 
 /// How far a payout would take an account below its floor, if it would.
-fn short_by(account: &v1::Account, currency: &str, payout: i128) -> Result<Option<i128>, Failure> {
-    let Some((floor, balance)) = floor_of(account, currency).zip(balance_of(account, currency)) else {
+fn short_by(
+    account: &v1::Account,
+    currency: &str,
+    payout: i128,
+    default_floor: Option<i64>,
+) -> Result<Option<i128>, Failure> {
+    let Some((floor, balance)) =
+        floor_of(account, currency).or(default_floor).zip(balance_of(account, currency))
+    else {
         return Ok(None);
     };
     let after = minor_units(&balance.balance)? - minor_units(&balance.held_debits)? - payout;
@@ -200,7 +213,7 @@ mod tests {
                 }],
                 ..Default::default()
             };
-            assert_eq!(short_by(&account, "CNY", payout).unwrap(), short, "{account:?}");
+            assert_eq!(short_by(&account, "CNY", payout, None).unwrap(), short, "{account:?}");
         }
     }
 

@@ -83,6 +83,7 @@ fn create_request() -> v1::CreateJournalRequest {
         late: LateRule::Roll.into(),
         days: DaysRule::Sessions.into(),
         plain_names: false,
+        production: false,
     }
 }
 

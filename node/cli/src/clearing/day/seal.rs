@@ -29,7 +29,7 @@ use crate::common::output::{counted, hex, print, warn};
 use tercet_clearing::ends::close_entry;
 use tercet_clearing::geo::{Reach, WITHOUT_REMOTE_SITE, append_geo};
 use tercet_clearing::overrides::Overrides;
-use tercet_ledger::doubts::{Doubt, Ending, without_remote_site};
+use tercet_ledger::doubts::Ending;
 use tercet_ledger::level;
 use tercet_ledger::records::PACK_WITH_HOLDS;
 
@@ -282,7 +282,7 @@ impl Sealing<'_> {
         match reach {
             Reach::EverySite => {}
             Reach::Alone => warn(&format!("after the takeover, the seal of {date} is in one site only")),
-            Reach::CityOnly if self.overrides.allows(Doubt::NoRemoteSite) => warn(&format!("{date}: {risk}")),
+            Reach::CityOnly if self.may_stay_in_city(date).await? => warn(&format!("{date}: {risk}")),
             Reach::CityOnly => {
                 let advice = format!("repeat the command when that site is back; {WITHOUT_REMOTE_SITE}");
                 return Err(Failure::new(Exit::Refused, format!("{risk}; {advice}")));
@@ -323,11 +323,12 @@ impl Sealing<'_> {
                 ..Failure::refused(Refusal::new(Reason::DayMismatch, "", why))
             });
         }
+        Ok(append_geo(self.client, self.journal, &entry, self.may_stay_in_city(date).await?).await?)
+    }
+
+    async fn may_stay_in_city(&self, date: BusinessDate) -> Result<bool, ClientError> {
         let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
-        self.overrides
-            .record(self.client, &journal, &[without_remote_site(Ending::Seal(date).to_string())])
-            .await?;
-        Ok(append_geo(self.client, self.journal, &entry, self.overrides.allows(Doubt::NoRemoteSite)).await?)
+        self.overrides.may_stay_in_city(self.client, &journal, Ending::Seal(date).to_string()).await
     }
 }
 
