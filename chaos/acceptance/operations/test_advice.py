@@ -46,6 +46,8 @@ PRINTED_BY = {
 }
 # Code that also puts other commands' lines together from pieces.
 ASSEMBLES = {
+    # `append` words a doubt itself.
+    "node/clearing/src/failure.rs": ["day cut"],
     "node/clearing/src/import/init.rs": ["journal create"],
     "node/cli/src/common/exit.rs": ["salvage"],
     "node/cli/src/recovery/failback.rs": ["member promote"],
