@@ -13,6 +13,7 @@ import time
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
 from decimal import Decimal, localcontext
 from pathlib import Path
 from typing import Any
@@ -160,6 +161,21 @@ class Calls(unittest.TestCase):
 
         self.assertEqual([cursor.seq for _, cursor in self.client(self.serve("Read", read)).read("j")], [1, 2])
         self.assertEqual(asked, [(1, 0, b""), (2, 2, chain_hash(1)), (2, 2, chain_hash(1))])
+
+    def test_a_read_by_time_gives_no_entry_outside_its_span(self) -> None:
+        # A takeover between the two calls can put other entries at the span's seqs.
+        since, until = (datetime.fromtimestamp(seconds, timezone.utc) for seconds in (1, 2))
+        for times, is_inside in (((1_000_000, 1_999_999), True), ((999_999, 1_000_000), False), ((1_000_000, 2_000_000), False)):
+            read = entries(1, 2, head=2)
+            read.entries[0].recorded_at_us, read.entries[1].recorded_at_us = times
+            answers = {v1.GetRangeRequest: v1.GetRangeResponse(first_seq=1, count=2), v1.ReadRequest: read}
+            client = self.client(self.serve("GetRange Read", lambda request, _, answers=answers: iter([answers[type(request)]])))
+            for newest_first, seqs in ((False, [1, 2]), (True, [2, 1])):
+                found = client.read_by_time("j", since, until, newest_first=newest_first)
+                if is_inside:
+                    self.assertEqual([stored.seq for stored in found], seqs)
+                else:
+                    self.assertRaises(tercet.HistoryForked, next, found)
 
     def test_only_the_receipts_of_the_request_are_a_success(self) -> None:
         # The worked example of WIRE.md.

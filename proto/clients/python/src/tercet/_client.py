@@ -172,9 +172,10 @@ class Client:
         self, journal: str, since: datetime | None = None, until: datetime | None = None, *, newest_first: bool = False
     ) -> Iterator[v1.StoredEntry]:
         """The entries that were recorded at `since` or later, and before `until`. You may stop iterating at any time. Needs level 5."""
-        found = self.get_range(v1.GetRangeRequest(journal=journal, since_us=microseconds(since), until_us=microseconds(until)))
+        span = v1.GetRangeRequest(journal=journal, since_us=microseconds(since), until_us=microseconds(until))
+        found = self.get_range(span)
         seqs = range(found.first_seq, found.first_seq + found.count)
-        return read_range(lambda after, to_seq: self.read(journal, after, to_seq=to_seq), seqs, newest_first)
+        return read_range(lambda after, to_seq: self.read(journal, after, to_seq=to_seq), span, seqs, newest_first)
 
     def get_range(self, request: v1.GetRangeRequest) -> v1.GetRangeResponse:
         """The seqs of the entries that were recorded in a span of time. Needs level 5."""

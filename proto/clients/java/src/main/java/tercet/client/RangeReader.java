@@ -14,7 +14,7 @@ public final class RangeReader {
   private static final int WINDOW = 256;
 
   private final TercetClient client;
-  private final String journal;
+  private final GetRangeRequest span;
   private final boolean newestFirst;
   /** The seqs that are not fetched yet. */
   private long first;
@@ -30,9 +30,9 @@ public final class RangeReader {
     if (until != null) {
       span.setUntilUs(microseconds(until));
     }
-    GetRangeResponse range = client.getRange(span.build());
+    this.span = span.build();
+    GetRangeResponse range = client.getRange(this.span);
     this.client = client;
-    this.journal = journal;
     this.newestFirst = newestFirst;
     this.first = range.getFirstSeq();
     this.count = range.getCount();
@@ -56,17 +56,23 @@ public final class RangeReader {
     long size = Math.min(count, WINDOW);
     long from = newestFirst ? first + count - size : first;
     Deque<StoredEntry> fetched = new ArrayDeque<>();
-    try (EntryReader entries = client.read(ReadRequest.newBuilder().setJournal(journal).setFromSeq(from).setToSeq(from + size - 1).build())) {
+    try (EntryReader entries = client.read(ReadRequest.newBuilder().setJournal(span.getJournal()).setFromSeq(from).setToSeq(from + size - 1).build())) {
       for (StoredEntry entry = entries.next(); entry != null; entry = entries.next()) {
         fetched.add(entry);
       }
     }
-    if (fetched.size() != size || previous != null && !adjoins(fetched)) {
+    if (fetched.size() != size || !fetched.stream().allMatch(this::isInside) || previous != null && !adjoins(fetched)) {
       throw new HistoryForked(Collections.emptyMap(), "entries have been replaced during the read: begin again");
     }
     window = fetched;
     first += newestFirst ? 0 : size;
     count -= size;
+  }
+
+  /** A takeover may have put other entries at the span's seqs. */
+  private boolean isInside(StoredEntry entry) {
+    long at = entry.getRecordedAtUs();
+    return (!span.hasSinceUs() || at >= span.getSinceUs()) && (!span.hasUntilUs() || at < span.getUntilUs());
   }
 
   private boolean adjoins(Deque<StoredEntry> fetched) {

@@ -17,6 +17,7 @@ import io.grpc.netty.NettyServerBuilder;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -226,6 +227,23 @@ class CallsTest {
     }));
     assertEquals("A", client.getBalances(GetBalancesRequest.newBuilder().setAccount("A").build()).getBalances(0).getAccount());
     assertEquals(chainHash(2), client.read("j", new Cursor(1, chainHash(1))).next().getChainHash());
+  }
+
+  /** A takeover between the two calls can put other entries at the span's seqs. */
+  @Test
+  void aReadByTimeGivesNoEntryOutsideItsSpan() throws Exception {
+    ReadResponse.Builder read = entries(2, 1, 2).toBuilder();
+    read.getEntriesBuilder(0).setRecordedAtUs(1_000_000);
+    read.getEntriesBuilder(1).setRecordedAtUs(2_000_000);
+    GetRangeResponse range = GetRangeResponse.newBuilder().setFirstSeq(1).setCount(2).build();
+    TercetClient client = client(60_000, serve("GetRange Read",
+        (request, call) -> send(call, Status.OK, call.getMethodDescriptor().getFullMethodName().endsWith("/Read") ? read.build() : range)));
+    Instant first = Instant.ofEpochSecond(1);
+    Instant second = Instant.ofEpochSecond(2);
+    assertEquals(1, client.readByTime("j", first, second.plusNanos(1)).next().getSeq());
+    assertEquals(2, client.readNewestFirst("j", first, null).next().getSeq());
+    assertThrows(HistoryForked.class, client.readByTime("j", first, second)::next);
+    assertThrows(HistoryForked.class, client.readNewestFirst("j", first.plusNanos(1), null)::next);
   }
 
   @Test
