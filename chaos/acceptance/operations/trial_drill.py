@@ -11,13 +11,14 @@ from kit import TERCET, Cluster, Load, expect_refusal, wait_for
 APART = 0.1
 ATTEMPTS = 4
 CUT = '{ do = "fault", kind = "cut", zone = "a", for = "%s" }'
+TO_B = '{ do = "switchover", to = "b" }'
 
 
 class Drill:
-    def __init__(self, cluster, dir, steps, more=""):
+    def __init__(self, cluster, dir, steps, more="", rto="10s"):
         self.out = dir / f"report-{time.monotonic_ns()}"
         file = dir / "drill.toml"
-        file.write_text(f'name = "trial"\nmode = "live"\ntargets = {{ rto = "10s" }}\nmax_gap = "20s"\n{more}\nsteps = [{", ".join(steps)}]\n')
+        file.write_text(f'name = "trial"\nmode = "live"\ntargets = {{ rto = "{rto}" }}\nmax_gap = "20s"\n{more}\nsteps = [{", ".join(steps)}]\n')
         self.endpoints = ",".join(cluster[name].endpoint for name in ("c1", "b1", "b2"))
         self.process = self.tercet("run", str(file), "--out", str(self.out))
 
@@ -65,7 +66,7 @@ def a_report_is_true(cluster, dir):
         load = Load(cluster, "j", clients=12, through="c1")
         wait_for("load", lambda: load.acknowledged > 100)
         began = time.monotonic()
-        drill = Drill(cluster, dir, [CUT % "4s", '{ do = "switchover", to = "b" }'])
+        drill = Drill(cluster, dir, [CUT % "4s", TO_B])
         code, report, said = drill.finish()
         assert code == 0 and report["verdict"] == "passed" and report["probed"]["missing"] == 0, said
         load.stop()
@@ -87,6 +88,38 @@ def a_report_is_true(cluster, dir):
     code, said = drill.verify()
     assert code == 5 and "SHA-256" in said, said
     return min(apart), report["rto_ms"]
+
+
+def passed(cluster, dir, steps):
+    """A drill that begins while zone a leads, and whose faults of 6 s outlast its target."""
+    cluster.whole()
+    wait_for("zone a leads", lambda: cluster.leader().zone == "a")
+    drill = Drill(cluster, dir, steps, rto="5s")
+    code, report, said = drill.finish()
+    assert code == 0 and report["verdict"] == "passed" and not is_cut(cluster), said
+    assert drill.verify()[0] == 0
+    return report, said, (drill.out / "report.html").read_text()
+
+
+def a_fault_that_misses_the_leader_tests_nothing(cluster, dir):
+    """Regression: it passed without a reservation, and its chart did not show the wait that the caption explained."""
+    report, said, page = passed(cluster, dir, [TO_B, CUT % "6s"])
+    for target in ("rto", "rpo"):
+        why = report.get("not_tested", {}).get(target) or ""
+        assert why.startswith("no failover took place") and "in zone b" in why, said
+        assert all(f"The {target.upper()} target was not tested: {why}" in text for text in (said, page))
+    assert "passed: but the RTO and RPO targets were not tested" in said, said
+    for step in report["steps"]:
+        chart = step["acknowledged"]
+        assert step["gap_ms"][1] < chart["from_ms"] + chart["part_ms"] * len(chart["counts"]), step
+
+
+def the_leaders_zone_is_found_when_its_step_begins(cluster, dir):
+    report, said, page = passed(cluster, dir, [TO_B, '{ do = "fault", kind = "cut", zone = "@leader", for = "6s" }'])
+    assert "now zone a" in said and "not_tested" not in report and "not tested" not in said + page, said
+    step = report["steps"][1]
+    assert step["leader_zone"] == step["leadership"]["before"]["zone"] == "b" != step["leadership"]["after"]["zone"], step
+    assert "the leader's zone b: cut for 6s" in said, said
 
 
 def what_is_against_it_is_said(cluster, dir):
@@ -145,6 +178,9 @@ def trial(dir):
         cluster.leader().client.create_journal("j")
         nobody_else_may(cluster)
         apart, rto_ms = a_report_is_true(cluster, dir)
+        a_fault_that_misses_the_leader_tests_nothing(cluster, dir)
+        the_leaders_zone_is_found_when_its_step_begins(cluster, dir)
+        cluster.whole()
         what_is_against_it_is_said(cluster, dir)
         nobody_reads_it(cluster, dir)
         left = a_dead_drill_leaves_nothing(cluster, dir)

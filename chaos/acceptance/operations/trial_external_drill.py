@@ -73,7 +73,9 @@ def the_right_zone(cluster, dir):
     remote = [line for pair, line in cluster.line.items() if "c1" in pair]
     for line in remote:
         line.delay = 0.05
-    drill = Drill(cluster, plan(dir, 'zone = "a"'))
+    wait_for("zone a leads every group", lambda: sum(group.role == "leader" for name in ZONE_A for group in cluster[name].status().groups) == 2)
+    drill = Drill(cluster, plan(dir, 'zone = "@leader"'))
+    drill.says("switch off zone a")
     cluster.kill(*ZONE_A)
     drill.says("zone a: gone")
     time.sleep(HOLD_SECONDS)
@@ -83,6 +85,7 @@ def the_right_zone(cluster, dir):
         line.delay = 0.0
     (step,) = report["steps"]
     assert report["probed"]["missing"] == 0 and "a2 does not answer, and no leader hears it" in seen(step), report
+    assert step["leader_zone"] == "a" != step["leadership"]["after"]["zone"], step
     stages = {stage["what"]: stage["lasts_ms"] for stage in step["external"]["stages"]}
     assert list(stages) == ["waiting for the fault", "fault", "catching up"] and stages["fault"] > HOLD_SECONDS * 1000, stages
     before, during, after = (step["external"]["latency"][when]["p50_ms"] for when in ("before", "during", "after"))
@@ -104,6 +107,7 @@ def frozen_cut_off_and_rebooted(cluster, dir):
     cluster["b2"].restart()
     frozen, cut_off, _ = drill.ends("passed")["steps"]
     assert "c1 does not answer" in seen(frozen) and "a1 answers, and no leader hears it" in seen(cut_off), (frozen, cut_off)
+    assert "the fault missed the leader" in frozen["rto_not_tested"], frozen
 
 
 def nothing(cluster, dir):

@@ -1,6 +1,7 @@
 //! The plans and reports of drills, which `drill` and `restore drill` write and the console shows.
 
 pub(crate) mod external;
+pub(crate) mod leadership;
 pub(crate) mod page;
 pub(crate) mod people;
 pub(crate) mod plan;
@@ -31,13 +32,17 @@ pub(crate) fn summarise(json: &[u8]) -> Option<tercet_console::Drill> {
     let begun = OffsetDateTime::parse(&begun, &time::format_description::well_known::Rfc3339).ok()?;
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
     let whole = |ms: f64| ms.round() as u64;
+    let verdict = match RestoreReport::from_json(json) {
+        Some(report) => report.not_tested.qualify(summary.verdict),
+        None => Report::from_json(json).map_or(summary.verdict, |report| report.qualified_verdict()),
+    };
     Some(tercet_console::Drill {
         begun_us: begun.unix_timestamp().saturating_mul(1_000_000),
         recovery_ms: summary.rto_ms.map(whole),
         target_ms: target_ms.map(whole),
         missing: summary.missing,
         id: summary.drill,
-        verdict: Report::from_json(json).map_or(summary.verdict, |report| report.verdict_in_words()),
+        verdict,
     })
 }
 

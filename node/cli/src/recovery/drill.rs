@@ -77,12 +77,14 @@ pub(crate) struct CheckArgs {
 }))]
 #[command(after_help = "\
 Examples:
+  tercet drill run node/drills/leader-zone-loss.toml
   tercet drill run node/drills/zone-loss.toml --out reports/2026-12
   tercet drill run node/drills/zone-loss.toml --observe
   tercet drill run node/drills/zone-off.toml --out reports/plug
 
 Writes report.json and report.html, and a digest that covers both into the journal _drills. Ctrl-C ends the drill and its faults.
 In an external step, the drill says what to switch off, and watches: only people can end that fault.
+A target that the drill could not have missed, as when no failover took place, is reported as not tested; the exit code stays 0.
 Exit code 3: a check has failed, and nothing was done. Exit code 5: the drill was aborted or has failed.")]
 pub(crate) struct RunArgs {
     #[command(flatten)]
@@ -149,7 +151,7 @@ async fn check(args: CheckArgs) -> Result<(), Failure> {
     print(&checks::describe(&checks))?;
     print(&format!("an approval of this file is for {:?}", drill.operation()))?;
     ensure_fit(&drill, &checks)?;
-    let stops = outlook::stops(&drill, &safety, &views);
+    let stops = outlook::stops(&drill, &safety, &views, outlook::probe_group(&client, &drill).await);
     if stops.is_empty() { Ok(()) } else { print(&stops.join("; ")) }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn screen(lang: Lang, all: &Drills) -> Markup {
             section .card data-region {
                 @if all.drills.is_empty() {
                     p { (lang.t("No drill is known here. A drill rehearses a failure and writes a report:", "暂无演练。演练会模拟故障并生成报告：")) }
-                    (command("tercet drill run node/drills/zone-loss.toml --out reports/first"))
+                    (command("tercet drill run node/drills/leader-zone-loss.toml --out reports/first"))
                 }
                 @if !all.has_folder {
                     p { (lang.t("For targets and reports, start the console with their folder:", "如需查看目标值与报告，请在启动控制台时指定报告目录：")) }
@@ -65,6 +65,17 @@ fn verdict(lang: Lang, drill: &Drill) -> (Tone, &'static str, String) {
     (tone, word, cause.to_owned())
 }
 
+/// Whether a drill has passed without testing this target, `RTO` or `RPO`. Its verdict then ends with a clause that says so.
+fn is_untested(drill: &Drill, target: &str) -> bool {
+    let clause = drill.verdict.strip_prefix("passed: ").and_then(|cause| cause.rsplit("; ").next());
+    clause.is_some_and(|clause| clause.ends_with(" not tested") && clause.contains(target))
+}
+
+/// The badge beside a figure whose target was not tested.
+fn untested(lang: Lang, drill: &Drill, target: &str) -> Markup {
+    html! { @if is_untested(drill, target) { " " (badge(Tone::Warn, lang.t("Not tested", "未经检验"))) " " } }
+}
+
 fn time(lang: Lang, ms: Option<u64>) -> String {
     ms.map_or_else(
         || "–".to_owned(),
@@ -91,7 +102,7 @@ fn chart(lang: Lang, all: &[Checked]) -> Markup {
                 tr {
                     th scope="row" { (text(name(drill))) small { (moment(drill.begun_us)) } }
                     td .plot {
-                        svg class={ "bar " (if is_late || is_changed { "bad" } else { "good" }) } aria-hidden="true" {
+                        svg class={ "bar " (if is_late || is_changed { "bad" } else if is_untested(drill, "RTO") { "warn" } else { "good" }) } aria-hidden="true" {
                             rect .track y="4" width="100%" height="16" rx="4" {}
                             rect .fill y="4" width=(x(*ms)) height="16" rx="4" {}
                             @if let Some(target) = drill.target_ms { line .target x1=(x(target)) x2=(x(target)) y1="0" y2="24" {} }
@@ -100,6 +111,7 @@ fn chart(lang: Lang, all: &[Checked]) -> Markup {
                     td .num {
                         @if is_changed { (badge(Tone::Bad, lang.t("Altered", "已改动"))) " " }
                         @if is_late { (badge(Tone::Bad, lang.t("Too slow", "超时"))) " " }
+                        (untested(lang, drill, "RTO"))
                         strong { (time(lang, Some(*ms))) }
                         small { (lang.t("target ", "目标 ")) (time(lang, drill.target_ms)) }
                     }
@@ -135,14 +147,38 @@ fn card(lang: Lang, Checked { drill, sha256, digest }: &Checked) -> Markup {
             @if !cause.is_empty() { p .muted lang="en" { (text(&cause)) } }
             dl .facts {
                 (fact(lang.t("Date", "时间"), html! { (moment(drill.begun_us)) }))
-                (fact(lang.t("Recovery time", "恢复时间"), html! { (time(lang, drill.recovery_ms)) }))
-                (fact(lang.t("Missing entries", "丢失分录"), html! { (drill.missing.map_or_else(|| "–".to_owned(), format_count)) }))
+                (fact(lang.t("Recovery time", "恢复时间"), html! { (time(lang, drill.recovery_ms)) (untested(lang, drill, "RTO")) }))
+                (fact(lang.t("Missing entries", "丢失分录"), html! { (drill.missing.map_or_else(|| "–".to_owned(), format_count)) (untested(lang, drill, "RPO")) }))
             }
             div .title {
                 (badge(checked, said))
                 @if let Some(digest) = sha256 {
                     a href=(View::Report { digest: digest.clone() }.href(lang)) { (lang.t("Open the report", "查看报告")) }
                 }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_that_was_not_tested_is_marked_in_both_languages() {
+        // The verdict, and the marks in the chart and on the card together.
+        for (verdict, marks) in [
+            ("passed", 0),
+            ("passed: but salvage is not done", 0),
+            ("passed: but the RPO target was not tested", 1),
+            ("passed: but salvage is not done; the RTO target was not tested", 2),
+            ("passed: but the RTO and RPO targets were not tested", 3),
+        ] {
+            let drill = Drill { verdict: verdict.into(), recovery_ms: Some(54), ..Drill::default() };
+            let drills = vec![Checked { drill, sha256: None, digest: Digest::Matches }];
+            let all = Drills { drills, ..Drills::default() };
+            for (lang, mark) in [(Lang::English, "Not tested"), (Lang::Chinese, "未经检验")] {
+                assert_eq!(screen(lang, &all).into_string().matches(mark).count(), marks, "{verdict}");
             }
         }
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tercet_proto::v1;
 
 use super::people::People;
+use super::plan::{LEADER_ZONE, zone_in_words};
 use super::span::{Span, duration};
 use crate::common::output::{Column, counted, table};
 
@@ -42,6 +43,9 @@ impl External {
         if given.into_iter().filter(|is_given| *is_given).count() != 1 {
             return Err("an external fault hits a zone, a site or nodes: give one of them".into());
         }
+        if self.site.iter().chain(self.nodes.iter().flatten()).any(|name| name == LEADER_ZONE) {
+            return Err(format!("only `zone` can be {LEADER_ZONE:?}"));
+        }
         if self.nodes.as_ref().is_some_and(Vec::is_empty) {
             return Err("nodes: there is none".into());
         }
@@ -74,7 +78,7 @@ impl External {
     /// What is switched off: `zone a`.
     pub(crate) fn place(&self) -> String {
         match (&self.zone, &self.site, self.nodes.as_deref().unwrap_or_default()) {
-            (Some(zone), ..) => format!("zone {zone}"),
+            (Some(zone), ..) => zone_in_words(zone),
             (_, Some(site), _) => format!("site {site}"),
             (.., [node]) => format!("node {node}"),
             (.., nodes) => format!("nodes {}", nodes.join(", ")),

@@ -53,6 +53,10 @@ pub(crate) fn of(report: &Report) -> String {
                     None => { "Clients were not served." }
                 }
             }
+            @if let Some(leadership) = &step.leadership {
+                p { "The leader of group " (leadership.group) ", which has the client's journal: " (leadership.to_string()) "." }
+            }
+            @if let Some(why) = &step.rto_not_tested { p { "This step did not test the RTO target: " (why) "." } }
             (PreEscaped(picture(step)))
             (marks(step))
             @if let Some(seen) = &step.external { (external(seen)) }
@@ -256,10 +260,25 @@ fn picture(step: &StepReport) -> String {
         );
     }
     format!(
-        "<figure>{svg}</svg><figcaption>Bars: acknowledged appends in each {}, on a square-root scale up to {most}. \
-         Shaded: the longest time without one.</figcaption></figure>\n",
-        duration(shown.part_ms)
+        "<figure>{svg}</svg><figcaption>Bars: acknowledged appends in each {}, on a square-root scale up to {most}.{}\
+         </figcaption></figure>\n",
+        duration(shown.part_ms),
+        shading(step)
     )
+}
+
+/// The part of a picture's caption that explains its shaded area.
+fn shading(step: &StepReport) -> String {
+    match step.gap_ms {
+        // An older report keeps the caption of its release.
+        _ if step.leadership.is_none() => " Shaded: the longest time without one.".into(),
+        None => String::new(),
+        Some((from, to)) => format!(
+            " Shaded: the longest time without one, which lasted {} and ended {} into the step.",
+            duration(to - from),
+            duration(to)
+        ),
+    }
 }
 
 /// What the numbers in a step's picture stand for.

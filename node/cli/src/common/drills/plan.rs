@@ -9,7 +9,7 @@
 //! max_gap = "15s"                             # the drill is aborted if clients wait for longer
 //! steps = [
 //!     { do = "fault", kind = "cut", zone = "a", for = "10s" },          # or site = "west", or between = ["a", "b"]
-//!     { do = "fault", kind = "slow", by = "50ms", zone = "a", for = "10s" },
+//!     { do = "fault", kind = "slow", by = "50ms", zone = "@leader", for = "10s" },   # the zone that leads when the step begins
 //!     { do = "external", zone = "a", within = "10m" },                  # or site = "east", or nodes = ["a1"]; takeover = true
 //!     { do = "switchover", to = "b" },
 //!     { do = "wait", for = "5s" },
@@ -39,6 +39,12 @@ use tercet_ledger::approval::DRILL;
 const FAULT_MAX: Duration = Duration::from_secs(600);
 /// With the drill's time and the number of an append, a name must fit into a key.
 const NAME_BYTES_MAX: usize = 32;
+/// In a step's `zone`, this stands for the zone that leads the probe's group when the step begins. No real zone can have this name.
+pub(crate) const LEADER_ZONE: &str = "@leader";
+
+pub(super) fn zone_in_words(zone: &str) -> String {
+    if zone == LEADER_ZONE { "the leader's zone".into() } else { format!("zone {zone}") }
+}
 
 /// A drill.
 #[derive(Debug, Clone, Deserialize)]
@@ -169,7 +175,7 @@ impl Lines {
 impl fmt::Display for Lines {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OfZone(zone) => write!(f, "zone {zone}"),
+            Self::OfZone(zone) => f.write_str(&zone_in_words(zone)),
             Self::OfSite(site) => write!(f, "site {site}"),
             Self::Between([a, b]) => write!(f, "the lines between zones {a} and {b}"),
         }
@@ -196,8 +202,37 @@ impl Step {
         if let Self::External(step) = self { Some(step) } else { None }
     }
 
+    /// Whether the step's zone is [`LEADER_ZONE`].
+    pub(crate) fn names_leader_zone(&self) -> bool {
+        match self {
+            Self::Fault { zone, .. } | Self::External(External { zone, .. }) => {
+                zone.as_deref() == Some(LEADER_ZONE)
+            }
+            _ => false,
+        }
+    }
+
+    /// The step as it is carried out while this zone leads.
+    pub(crate) fn with_leader_in(&self, leader_zone: &str) -> Self {
+        let mut step = self.clone();
+        if let Self::Fault { zone, .. } | Self::External(External { zone, .. }) = &mut step
+            && self.names_leader_zone()
+        {
+            *zone = Some(leader_zone.to_owned());
+        }
+        step
+    }
+
     fn ensure_valid(&self, mode: Mode) -> Result<(), String> {
-        self.lines()?;
+        let other_names = match (self.lines()?, self) {
+            (Some(Lines::OfSite(site)), _) => vec![site],
+            (Some(Lines::Between(zones)), _) => zones.into(),
+            (_, Self::Switchover { to: name } | Self::Takeover { at: name }) => vec![name.clone()],
+            _ => Vec::new(),
+        };
+        if other_names.iter().any(|name| name == LEADER_ZONE) {
+            return Err(format!("only `zone` can be {LEADER_ZONE:?}"));
+        }
         match self {
             Self::Fault { r#for, .. } if r#for.0.is_zero() || r#for.0 > FAULT_MAX => {
                 Err(format!("a fault lasts from 1 ms to {} s", FAULT_MAX.as_secs()))
@@ -427,9 +462,26 @@ mod tests {
                 "the last step",
             ),
             (cut, "colour = 1", "unknown field"),
+            (r#"{ do = "fault", kind = "cut", site = "@leader", for = "1s" }"#, "", "only `zone`"),
+            (r#"{ do = "fault", kind = "cut", between = ["c", "@leader"], for = "1s" }"#, "", "only `zone`"),
+            (r#"{ do = "external", nodes = ["@leader"], within = "1m" }"#, "", "only `zone`"),
+            (r#"{ do = "switchover", to = "@leader" }"#, "", "only `zone`"),
         ] {
             let said = with(steps, more).expect_err(steps);
             assert!(said.contains(why), "{steps}: {said}");
+        }
+    }
+
+    #[test]
+    fn only_the_leaders_zone_is_resolved() {
+        for (step, planned, resolved) in [
+            (r#"do = "fault", kind = "cut", zone = "@leader", for = "1s""#, "the leader's zone:", "zone b:"),
+            (r#"do = "external", zone = "@leader", within = "1m""#, "the leader's zone:", "zone b:"),
+            (r#"do = "fault", kind = "cut", zone = "leader", for = "1s""#, "zone leader:", "zone leader:"),
+        ] {
+            let step = with(&format!("{{ {step} }}"), "").unwrap().steps.remove(0);
+            assert!(step.to_string().starts_with(planned), "{step}");
+            assert!(step.with_leader_in("b").to_string().starts_with(resolved), "{step}");
         }
     }
 

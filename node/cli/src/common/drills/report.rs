@@ -17,6 +17,7 @@ use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
 use super::external::{IS_EXTERNAL, TakenOver, Witnessed};
+use super::leadership::Leadership;
 use super::people::People;
 use super::plan::{Drill, Mode, Targets};
 use super::salvage::{self, Salvage, State};
@@ -90,6 +91,15 @@ pub(crate) struct StepReport {
     /// None: the step is no external fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) external: Option<Witnessed>,
+    /// The zone that `@leader` stood for. None: the step does not name the leader's zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) leader_zone: Option<String>,
+    /// None: the report is older than 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) leadership: Option<Leadership>,
+    /// Why this fault or switchover says nothing about the target for the recovery time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rto_not_tested: Option<String>,
 }
 
 /// What the drill's own client has done and was told.
@@ -130,7 +140,7 @@ pub(crate) struct Picture {
 }
 
 impl Picture {
-    /// An empty picture from shortly before a step until shortly after its last mark.
+    /// An empty picture from shortly before a step until shortly after the last moment that it has to show.
     #[expect(clippy::cast_precision_loss, reason = "a small constant")]
     pub(crate) fn around(last_mark_ms: f64) -> Self {
         let part_ms = (last_mark_ms.max(0.0) + 2.0 * MARGIN_MS) / PICTURE_PARTS as f64;
@@ -215,7 +225,7 @@ impl Report {
     pub(crate) fn conclude(&mut self, drill: &Drill, is_fit: bool) {
         self.ended = rfc3339(OffsetDateTime::now_utc());
         self.rto_ms = self.steps.iter().filter_map(|step| step.rto_ms).reduce(f64::max);
-        self.not_tested = targets::not_tested(drill, self);
+        targets::mark(drill, self);
         self.verdict = self.judge(drill, is_fit);
     }
 
@@ -234,6 +244,11 @@ impl Report {
     pub(crate) fn verdict_in_words(&self) -> String {
         let reservation = self.reservation().filter(|_| self.verdict == PASSED);
         reservation.map_or_else(|| self.verdict.clone(), |state| format!("{PASSED}: but {}", state.words()))
+    }
+
+    /// The same with the targets that were not tested, for places that have only one line for the result.
+    pub(crate) fn qualified_verdict(&self) -> String {
+        self.not_tested.qualify(self.verdict_in_words())
     }
 
     /// The cluster, the people and the state of salvage, each with its label.
@@ -318,10 +333,12 @@ impl Report {
 
     /// The steps and the verdict, for a terminal.
     pub(crate) fn describe(&self) -> String {
-        let columns = [Column::Text("step"), Column::Number("longest wait of a client")];
+        let columns =
+            [Column::Text("step"), Column::Number("longest wait of a client"), Column::Text("leader")];
         let row = |step: &StepReport| {
             let waited = step.rto_ms.map_or("not served".into(), |ms| format!("{ms:.0} ms"));
-            vec![step.what.clone(), waited]
+            let leader = step.leadership.as_ref().map(Leadership::to_string).unwrap_or_default();
+            vec![step.what.clone(), waited, leader]
         };
         let mut text = String::new();
         if !self.steps.is_empty() {
@@ -340,10 +357,15 @@ impl Report {
             );
         }
         let facts = self.audit_facts().into_iter().map(|(label, fact)| format!("{label}: {fact}"));
-        for line in facts.chain(self.not_tested.sentences()) {
+        // If no step has tested the target, the sentence about the whole drill says so.
+        let untested = (1_u32..).zip(&self.steps).filter_map(|(number, step)| {
+            let why = step.rto_not_tested.as_ref().filter(|_| self.not_tested.rto.is_none())?;
+            Some(format!("Step {number} did not test the RTO target: {why}."))
+        });
+        for line in facts.chain(untested).chain(self.not_tested.sentences()) {
             text += &format!("{}\n", printable(&line));
         }
-        text + &format!("drill {}: {}", self.id, self.verdict_in_words())
+        text + &format!("drill {}: {}", self.id, self.qualified_verdict())
     }
 }
 
@@ -387,7 +409,17 @@ mod tests {
     use std::time::Duration;
 
     use super::super::external::{Latency, Loss, Timed};
+    use super::super::leadership::Leader;
     use super::*;
+
+    /// A node's zone is the first letter of its name. An empty name stands for no leader.
+    fn led(before: &str, after: &str) -> Option<Leadership> {
+        let leader = |node: &str| {
+            let site = if node == "c1" { "west" } else { "east" };
+            Some(Leader { node: node.into(), zone: node.get(..1)?.into(), site: site.into() })
+        };
+        Some(Leadership { group: 0, before: leader(before), after: leader(after) })
+    }
 
     fn report(rto_ms: Option<f64>, missing: u64) -> (Drill, Report) {
         let drill: Drill =
@@ -403,6 +435,9 @@ mod tests {
             marks: Vec::new(),
             acknowledged: Picture::around(0.0),
             external: None,
+            leader_zone: None,
+            leadership: led("a1", "b1"),
+            rto_not_tested: None,
         };
         let report = Report {
             format: FORMAT,
@@ -530,6 +565,65 @@ mod tests {
                 expected,
                 "{step}, {rto}, {rpo}"
             );
+        }
+    }
+
+    /// Regression: a drill cut a zone that did not lead, and passed with a recovery time of 54 ms and no reservation.
+    #[test]
+    fn only_a_change_of_the_leader_tests_the_targets() {
+        let fault = |place: &str| format!("{{ do = 'fault', kind = 'cut', {place}, for = '10s' }}");
+        let (a, leading) = (fault("zone = 'a'"), fault("zone = '@leader'"));
+        let (link, site) = (fault("between = ['a', 'b']"), fault("site = 'east'"));
+        let unplug = "{ do = 'external', nodes = ['a1'], within = '1h' }".to_owned();
+        let takeover = "{ do = 'external', site = 'east', within = '1h', takeover = true }".to_owned();
+        let switchover = "{ do = 'switchover', to = 'b' }".to_owned();
+        // The steps, each with its leaders before and after; and why the targets were not tested.
+        for (steps, why) in [
+            (vec![(&a, "a1", "b1")], ""),
+            (vec![(&a, "b1", "b1")], "missed the leader, b1 in zone b"),
+            (vec![(&a, "b1", "b2")], "missed the leader"),
+            (vec![(&a, "a1", "a1")], "a1 in zone a stayed the leader"),
+            (vec![(&a, "a1", "")], "no failover was seen"),
+            (vec![(&leading, "b1", "a2")], ""),
+            (vec![(&link, "a1", "a1")], "stayed the leader"),
+            (vec![(&link, "a1", "b1")], ""),
+            (vec![(&site, "c1", "a1")], ""),
+            (vec![(&unplug, "a1", "a2")], ""),
+            (vec![(&unplug, "a2", "a2")], "missed the leader"),
+            (vec![(&takeover, "a1", "a2")], "no takeover took place"),
+            (vec![(&switchover, "b1", "b1")], "no switchover took place"),
+            (vec![(&switchover, "a1", "b1"), (&a, "b1", "b1")], "missed the leader"),
+            (vec![(&a, "a1", "b1"), (&a, "b1", "b1")], ""),
+        ] {
+            let planned: Vec<&str> = steps.iter().map(|(step, ..)| step.as_str()).collect();
+            let drill: Drill =
+                format!("name = 'n'\ntargets = {{ rto = '2s' }}\nsteps = [{}]", planned.join(", "))
+                    .parse()
+                    .unwrap();
+            let (_, mut report) = report(Some(54.0), 0);
+            let stages = vec![Timed { what: String::new(), from_ms: 0.0, lasts_ms: 4_000.0 }; 2];
+            let mut witnessed = Witnessed { stages, ..Witnessed::default() };
+            witnessed.latency.before = Latency::of(vec![1.0]);
+            let seen = StepReport { lasts_ms: 12_000.0, external: Some(witnessed), ..report.steps.remove(0) };
+            report.steps = steps
+                .iter()
+                .map(|(_, before, after)| StepReport { leadership: led(before, after), ..seen.clone() })
+                .collect();
+            report.probed = Some(Probed { acknowledged: 1_000, ..Probed::default() });
+            report.conclude(&drill, true);
+            assert_eq!(report.verdict, PASSED);
+            assert_eq!(Report::from_json(&report.to_json().unwrap()).unwrap(), report);
+            let (said, page) = (report.describe(), super::super::page::of(&report));
+            if why.is_empty() {
+                assert!(report.not_tested.is_empty() && said.ends_with(": passed"), "{said}");
+                assert_eq!(said.contains("Step 2 did not test"), steps.len() == 2, "{said}");
+                continue;
+            }
+            for reason in [&report.not_tested.rto, &report.not_tested.rpo] {
+                assert!(reason.as_ref().is_some_and(|reason| reason.contains(why)), "{steps:?}: {reason:?}");
+            }
+            assert!(said.ends_with("passed: but the RTO and RPO targets were not tested"), "{said}");
+            assert!(page.contains(why) && page.contains("(not tested)"), "{steps:?}");
         }
     }
 

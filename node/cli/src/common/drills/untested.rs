@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::report::PASSED;
+
 /// For each target, why it was not tested. None: it was tested, or there is no such target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -13,6 +15,21 @@ pub(crate) struct NotTested {
 impl NotTested {
     pub(crate) const fn is_empty(&self) -> bool {
         self.rto.is_none() && self.rpo.is_none()
+    }
+
+    /// Adds the names of these targets to the verdict of a drill that has passed. The console recognises the added words.
+    pub(crate) fn qualify(&self, verdict: String) -> String {
+        let targets = match (&self.rto, &self.rpo) {
+            (None, None) => return verdict,
+            (Some(_), None) => "RTO target was",
+            (None, Some(_)) => "RPO target was",
+            (Some(_), Some(_)) => "RTO and RPO targets were",
+        };
+        match verdict.strip_prefix(PASSED) {
+            None => verdict,
+            Some("") => format!("{verdict}: but the {targets} not tested"),
+            Some(_) => format!("{verdict}; the {targets} not tested"),
+        }
     }
 
     /// A sentence for each such target.

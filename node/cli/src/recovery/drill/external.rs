@@ -18,6 +18,7 @@ use super::presence::Presence;
 use super::probe::{Probe, locked};
 use super::witness::{STEADY, Stage, Stop, Witness};
 use crate::common::drills::external::{External, Latencies, TakenOver, Timed, Witnessed};
+use crate::common::drills::leadership::Leader;
 use crate::common::drills::people::People;
 use crate::common::drills::report::{Mark, ms_between};
 use crate::common::exit::Failure;
@@ -38,6 +39,8 @@ pub(super) struct Watch<'w> {
     begun: Instant,
     /// What the nodes said before it.
     before: Vec<NodeView>,
+    /// What they said in the last look.
+    latest: Mutex<Vec<NodeView>>,
     witness: Mutex<Witness<'w>>,
     outcome: Mutex<Option<Result<(), Stop>>>,
 }
@@ -45,7 +48,7 @@ pub(super) struct Watch<'w> {
 impl<'w> Watch<'w> {
     pub(super) fn new(step: &'w External, begun: Instant, before: Vec<NodeView>) -> Self {
         let witness = Mutex::new(Witness::new(step, before.clone()));
-        Self { step, begun, before, witness, outcome: Mutex::default() }
+        Self { step, begun, before, latest: Mutex::default(), witness, outcome: Mutex::default() }
     }
 
     fn nodes(&self, are_named: bool) -> impl Iterator<Item = &v1::NodeInfo> {
@@ -64,6 +67,11 @@ impl<'w> Watch<'w> {
     /// Whether the nodes are gone, and are to be given up.
     pub(super) fn gives_up_operation(&self) -> bool {
         self.step.takeover && !locked(&self.witness).reached.is_empty()
+    }
+
+    /// Who led this group in the last look.
+    pub(super) fn leader(&self, group: u32) -> Option<Leader> {
+        Leader::of(&locked(&self.latest), group)
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -98,6 +106,7 @@ impl<'w> Watch<'w> {
         loop {
             tokio::time::sleep(LOOK_PAUSE).await;
             let views: Vec<NodeView> = answers.iter().map(|answer| fresh(&locked(answer))).collect();
+            locked(&self.latest).clone_from(&views);
             let (mut witness, now) = (locked(&self.witness), self.begun.elapsed());
             if witness.look(now, &views)? {
                 return Ok(());

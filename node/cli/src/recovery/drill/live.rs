@@ -5,9 +5,10 @@
 //! ```
 //!
 //! Invariants: whatever ends the steps, the faults are healed and the operation is over; leadership stays where a step has moved it only
-//! while the operation lasts; a fault that no step imposes or names aborts it; nodes that belong to no group are left alone.
+//! while the operation lasts; a fault that no step imposes or names aborts it; nodes that belong to no group are left alone; the
+//! leader's zone is resolved once, when its step begins, so a fault never follows the leader.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
@@ -19,7 +20,9 @@ use time::OffsetDateTime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::external::{NOT_OURS, Watch};
+use super::outlook;
 use super::probe::{Probe, locked};
+use crate::common::drills::leadership::{Leader, Leadership};
 use crate::common::drills::plan::{Drill, Kind, Lines, Step};
 use crate::common::drills::report::{Mark, Report, StepReport, ms_between};
 use crate::common::exit::Failure;
@@ -52,8 +55,12 @@ struct Heard {
 }
 
 /// The step that is being carried out.
-struct Present<'r> {
-    step: &'r Step,
+struct Present {
+    what: String,
+    /// The zone that the leader's zone was resolved to, if the step names that.
+    leader_zone: Option<String>,
+    /// Who led the probe's group at the beginning.
+    leader: Option<Leader>,
     begun: Instant,
     /// When its fault was in force on all nodes.
     imposed: Option<Instant>,
@@ -62,6 +69,8 @@ struct Present<'r> {
 struct Run<'r> {
     client: &'r Client,
     drill: &'r Drill,
+    /// Each step of the drill with real names only, once it has begun.
+    resolved: &'r [OnceLock<Step>],
     topology: v1::TopologyInfo,
     /// What the nodes said before.
     before: Vec<NodeView>,
@@ -71,7 +80,7 @@ struct Run<'r> {
     watch: Mutex<Option<Arc<Watch<'r>>>>,
     operation: u64,
     begun: Instant,
-    present: Mutex<Option<Present<'r>>>,
+    present: Mutex<Option<Present>>,
     heard: Mutex<Vec<Heard>>,
 }
 
@@ -97,9 +106,11 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let before = views::gather_members(client).await?;
     let nodes = before.iter().map(|view| view.info.clone()).collect();
+    let resolved = vec![OnceLock::new(); drill.steps.len()];
     let run = Run {
         client,
         drill,
+        resolved: &resolved,
         topology: v1::TopologyInfo { nodes, ..client.topology().await? },
         well: Mutex::new(before.clone()),
         watch: Mutex::default(),
@@ -148,7 +159,7 @@ impl<'r> Run<'r> {
         if let Err(why) = carried_out {
             notice(&format!("tercet: the drill is aborted: {why}"));
             report.aborted = why;
-            report.steps.extend(self.report(&probe));
+            report.steps.extend(self.report(&probe, None));
         }
         let mut gone = None;
         if let Some(watch) = self.watch() {
@@ -175,7 +186,7 @@ impl<'r> Run<'r> {
 
     async fn steps(&self, probe: &Probe, reports: &mut Vec<StepReport>) -> Result<(), String> {
         let mut is_announced = false;
-        for step in &self.drill.steps {
+        for (step, resolved) in self.drill.steps.iter().zip(self.resolved) {
             // An external step is watched from the first moment, because people may be early.
             if step.external().is_none() {
                 *locked(&self.watch) = None;
@@ -183,20 +194,64 @@ impl<'r> Run<'r> {
                     tokio::time::sleep(CALM).await;
                     self.announced().await?;
                 }
-                notice(&format!("tercet: {step}"));
             }
-            *locked(&self.present) = Some(Present { step, begun: Instant::now(), imposed: None });
+            let leader = self.leader_before(step, probe.group()).await?;
+            let leader_zone =
+                leader.as_ref().filter(|_| step.names_leader_zone()).map(|leader| leader.zone.clone());
+            let step = match &leader_zone {
+                Some(zone) => resolved.get_or_init(|| step.with_leader_in(zone)),
+                None => step,
+            };
+            let what = if leader_zone.is_some() { format!("the leader's {step}") } else { step.to_string() };
+            if step.external().is_none() {
+                notice(&format!("tercet: {what}"));
+            }
+            *locked(&self.present) =
+                Some(Present { what, leader_zone, leader, begun: Instant::now(), imposed: None });
             let has_passed = self.carry_out(step, probe).await?;
             // Before the report: clients may have to wait for longer than the step takes.
-            if has_passed {
+            let leader = if has_passed {
                 self.recovered(probe).await?;
-            }
-            reports.extend(self.report(probe));
+                Leader::of(&locked(&self.well), probe.group())
+            } else {
+                None
+            };
+            reports.extend(self.report(probe, leader));
             if !has_passed {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Who leads this group just before a step. A step that names the leader's zone waits until there is a leader, and until it passes
+    /// its check for that zone: leadership may have moved since the checks before the drill.
+    async fn leader_before(&self, step: &Step, group: u32) -> Result<Option<Leader>, String> {
+        if !step.names_leader_zone() {
+            let views =
+                if step.external().is_some() { locked(&self.well).clone() } else { self.gather().await };
+            return Ok(Leader::of(&views, group));
+        }
+        let begun = Instant::now();
+        loop {
+            let (safety, views) = views::confirmed(self.client, &self.topology.nodes).await;
+            let outlook = outlook::Outlook {
+                client: self.client,
+                drill: self.drill,
+                topology: &self.topology,
+                safety: &safety,
+                views: &views,
+            };
+            match outlook.of_step(step, Some(group)).await.map_err(|failure| failure.to_string())? {
+                Ok(_) => {
+                    let leader = Leader::of(&views, group);
+                    *locked(&self.well) = views;
+                    return Ok(leader);
+                }
+                Err(why) if begun.elapsed() > RECOVERY => return Err(format!("{step}: {why}")),
+                Err(_) => tokio::time::sleep(GUARD_PAUSE).await,
+            }
+        }
     }
 
     /// Waits until every node has heard of the drill: others refuse its faults.
@@ -417,9 +472,11 @@ impl<'r> Run<'r> {
         }
     }
 
-    /// Ends the present step. Returns what it has done to clients, and the nodes' part in it.
-    fn report(&self, probe: &Probe) -> Option<StepReport> {
-        let Present { step, begun, imposed } = locked(&self.present).take()?;
+    /// Ends the present step. Returns what it has done to clients, and the nodes' part in it. `recovered_under` leads the probe's group
+    /// if the cluster has recovered from the step.
+    fn report(&self, probe: &Probe, recovered_under: Option<Leader>) -> Option<StepReport> {
+        let Present { what, leader_zone, leader, begun, imposed } = locked(&self.present).take()?;
+        let after = recovered_under.or_else(|| self.watch()?.leader(probe.group()));
         let ended = Instant::now();
         let gap = probe.longest_gap(begun, ended);
         let (external, marks) = self.watch().map(|watch| watch.report(probe)).unzip();
@@ -450,16 +507,21 @@ impl<'r> Run<'r> {
             mark(end, if end == ended { "clients still wait" } else { "clients are served again" }, "");
         }
         marks.sort_by(|one, other| one.at_ms.total_cmp(&other.at_ms));
+        let gap_ms = gap.map(|(from, to)| (ms_between(begun, from), ms_between(begun, to)));
         let last_mark = marks.last().map_or(0.0, |mark| mark.at_ms);
+        let shown_until = gap_ms.map_or(last_mark, |(_, end)| end.max(last_mark));
         Some(StepReport {
-            what: step.to_string(),
+            what,
             from_ms: ms_between(self.begun, begun),
             lasts_ms: ms_between(begun, ended),
             rto_ms: gap.map(|(from, to)| ms_between(from, to)),
-            gap_ms: gap.map(|(from, to)| (ms_between(begun, from), ms_between(begun, to))),
-            acknowledged: probe.picture(begun, last_mark),
+            gap_ms,
+            acknowledged: probe.picture(begun, shown_until),
             marks,
             external,
+            leader_zone,
+            leadership: Some(Leadership { group: probe.group(), before: leader, after }),
+            rto_not_tested: None,
         })
     }
 }

@@ -18,10 +18,11 @@ use super::presence::{Presence, presence};
 use super::probe;
 use crate::common::checks::{self, Check};
 use crate::common::drills::external::External;
+use crate::common::drills::leadership::Leader;
 use crate::common::drills::plan::{Drill, Kind, Lines, Mode, Step};
 use crate::common::exit::Failure;
 use crate::common::leadership::{Goal, successors};
-use crate::common::views::{self, NodeView, leader_of};
+use crate::common::views::{self, NodeView, groups, leader_of};
 use crate::recovery::takeover;
 use tercet_ledger::access::{Act, Table};
 
@@ -53,15 +54,35 @@ pub(super) async fn all(
     let mut found = vec![hours(drill, now), nodes(drill, views), journal(client, drill, who).await];
     found.extend(checks::checks(&topology, views, &[], None, None));
     found.push(evacuation(drill, views));
+    let (outlook, group) =
+        (Outlook { client, drill, topology: &topology, safety, views }, probe_group(client, drill).await);
     for (number, step) in (1..).zip(&drill.steps) {
         found.push(Check {
             what: format!("step {number}: {step}"),
-            found: of_step(client, drill, &topology, safety, views, step).await?,
+            found: outlook.of_step(step, group).await?,
             why: "a drill must not do what nobody expects",
             mend: "change the step, or allow it: expect_outage = true",
         });
     }
     Ok(found)
+}
+
+/// The group of the probe's journal, if a step depends on it. None also if the journal is still to be made.
+pub(super) async fn probe_group(client: &Client, drill: &Drill) -> Option<u32> {
+    if !drill.steps.iter().any(Step::names_leader_zone) {
+        return None;
+    }
+    // Without a leader this must not wait.
+    client.get_journal(&drill.probe, Consistency::Local).await.ok().map(|journal| journal.group)
+}
+
+/// The zones that the leader's zone can stand for now: that of this group's leader, or those of all leaders if the group is unknown.
+fn leader_zones(views: &[NodeView], group: Option<u32>) -> Result<BTreeSet<String>, String> {
+    let zone_of = |group| {
+        let leader = Leader::of(views, group).ok_or_else(|| format!("group {group} has no leader"));
+        leader.map(|leader| leader.zone)
+    };
+    group.map_or_else(|| groups(views), |group| vec![group]).into_iter().map(zone_of).collect()
 }
 
 /// Whether a drill would count on a zone that may be stopped at any moment.
@@ -85,14 +106,18 @@ fn evacuation(drill: &Drill, views: &[NodeView]) -> Check {
     }
 }
 
-/// What stops working during the drill, a sentence for each step and effect.
-pub(super) fn stops(drill: &Drill, safety: &Safety, views: &[NodeView]) -> Vec<String> {
-    let mut said = Vec::new();
+/// What stops working during the drill, a sentence for each step and effect. `group` is the probe's.
+pub(super) fn stops(drill: &Drill, safety: &Safety, views: &[NodeView], group: Option<u32>) -> Vec<String> {
+    let (mut said, zones) = (Vec::new(), leader_zones(views, group).unwrap_or_default());
     for (number, step) in (1..).zip(&drill.steps) {
         if !matches!(step, Step::Fault { kind: Kind::Cut, .. } | Step::External(_)) {
             continue;
         }
-        let effect = |group: &Group| {
+        let resolved: Vec<Step> = match step.names_leader_zone() {
+            true => zones.iter().map(|zone| step.with_leader_in(zone)).collect(),
+            false => vec![step.clone()],
+        };
+        let effect = |(step, group): (&Step, &Group)| {
             let lost = match (step, step.lines()) {
                 (_, Ok(Some(lines))) => loss(views, &lines, group.number).map(|loss| nodes_of(views, loss)),
                 _ => step.external().map(|step| ids(views, |node| step.names(node))),
@@ -102,7 +127,8 @@ pub(super) fn stops(drill: &Drill, safety: &Safety, views: &[NodeView]) -> Vec<S
                 None => Some("appends are refused"),
             }
         };
-        let effects: BTreeSet<&str> = safety.groups.iter().filter_map(effect).collect();
+        let cases = resolved.iter().flat_map(|step| safety.groups.iter().map(move |group| (step, group)));
+        let effects: BTreeSet<&str> = cases.filter_map(effect).collect();
         said.extend(effects.into_iter().map(|what| format!("during step {number}, {what}")));
     }
     said
@@ -122,8 +148,9 @@ fn hours(drill: &Drill, now: OffsetDateTime) -> Check {
 fn nodes(drill: &Drill, views: &[NodeView]) -> Check {
     let is_hit = |view: &NodeView| {
         let hits = |lines: &Lines| views.iter().any(|other| lines.hit(&view.info, &other.info));
-        drill.mode == Mode::Live
-            && drill.steps.iter().filter_map(|step| step.lines().ok().flatten()).any(|lines| hits(&lines))
+        // A zone's lines end at every node, so it does not matter which zone will lead.
+        let lines_of = |step: &Step| step.with_leader_in(&view.info.zone).lines().ok().flatten();
+        drill.mode == Mode::Live && drill.steps.iter().filter_map(lines_of).any(|lines| hits(&lines))
     };
     let trouble = |view: &NodeView| match &view.status {
         Err(why) => Some(format!("{}: {why}", view.info.name)),
@@ -182,14 +209,45 @@ fn may_probe(
     }
 }
 
-async fn of_step(
-    client: &Client,
-    drill: &Drill,
-    topology: &v1::TopologyInfo,
-    safety: &Safety,
-    views: &[NodeView],
-    step: &Step,
-) -> Result<Result<String, String>, Failure> {
+/// A drill, and the state of the cluster in which its steps are judged.
+pub(super) struct Outlook<'o> {
+    pub(super) client: &'o Client,
+    pub(super) drill: &'o Drill,
+    pub(super) topology: &'o v1::TopologyInfo,
+    pub(super) safety: &'o Safety,
+    pub(super) views: &'o [NodeView],
+}
+
+impl Outlook<'_> {
+    /// What a step would do now, or what is in its way. `group` is the probe's.
+    ///
+    /// # Errors
+    /// No node answers.
+    pub(super) async fn of_step(
+        &self,
+        step: &Step,
+        group: Option<u32>,
+    ) -> Result<Result<String, String>, Failure> {
+        if !step.names_leader_zone() {
+            return of_resolved(self, step).await;
+        }
+        let zones = match leader_zones(self.views, group) {
+            Ok(zones) => zones,
+            Err(why) => return Ok(Err(why)),
+        };
+        let mut said = Vec::new();
+        for zone in zones {
+            match of_resolved(self, &step.with_leader_in(&zone)).await? {
+                Ok(found) => said.push(format!("zone {zone} ({found})")),
+                Err(why) => return Ok(Err(format!("now zone {zone} ({why})"))),
+            }
+        }
+        Ok(Ok(format!("now {}", said.join(" or "))))
+    }
+}
+
+async fn of_resolved(outlook: &Outlook<'_>, step: &Step) -> Result<Result<String, String>, Failure> {
+    let &Outlook { client, drill, topology, safety, views } = outlook;
     Ok(match step {
         Step::Wait { .. } => Ok("nothing changes".into()),
         Step::Fault { kind, .. } => {
@@ -396,6 +454,24 @@ mod tests {
         views[0].status.as_mut().expect("a leader").groups[0].losses =
             [("zone", "a", "b"), ("site", "east", ""), ("site", "west", "a")].map(loss).into();
         cut(&Safety::of(&views, None), &views, lines)
+    }
+
+    #[test]
+    fn the_leaders_zone_is_that_of_the_probes_group() {
+        let mut views = cluster("Lffff");
+        let second = v1::GroupStatus { group: 1, role: "leader".into(), ..Default::default() };
+        views[2].status.as_mut().expect("b1 answers").groups.push(second);
+        let zones = |group| leader_zones(&views, group).map(|zones| Vec::from_iter(zones).join(" "));
+        assert_eq!([Some(0), Some(1), None].map(zones), ["a", "b", "a b"].map(|zones| Ok(zones.into())));
+        assert_eq!(zones(Some(2)), Err("group 2 has no leader".into()));
+    }
+
+    #[test]
+    fn every_node_must_allow_a_fault_in_the_leaders_zone() {
+        let drill = "name = 'n'\nmode = 'live'\ntargets = { rto = '1s' }\n\
+                     steps = [{ do = 'fault', kind = 'cut', zone = '@leader', for = '1s' }]";
+        let found = nodes(&drill.parse().expect("a drill"), &cluster("Lffff")).found;
+        assert_eq!(found.expect_err("drills are not allowed").matches("does not allow").count(), 5);
     }
 
     #[test]

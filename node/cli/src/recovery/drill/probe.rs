@@ -128,9 +128,9 @@ impl Probe {
         self.group
     }
 
-    /// How many appends were acknowledged in each part of a picture that begins shortly before `begun`.
-    pub(super) fn picture(&self, begun: Instant, last_mark_ms: f64) -> Picture {
-        let mut picture = Picture::around(last_mark_ms);
+    /// How many appends were acknowledged in each part of a picture that begins shortly before `begun`, and includes `until_ms`.
+    pub(super) fn picture(&self, begun: Instant, until_ms: f64) -> Picture {
+        let mut picture = Picture::around(until_ms);
         for one in &locked(&self.told).acknowledged {
             picture.count(ms_between(begun, one.at));
         }
