@@ -82,6 +82,7 @@ pub(crate) fn run_scenario(args: &RunArgs) -> Result<Verdict> {
     tracing::info!(scenario = scenario.name, seed = options.seed, out = %out.display(), "run");
     let checked = until_signal(Box::pin(run_into(&scenario, &options, &results)))?;
     print(&checked)?;
+    print(format!("report     {}", out.join("report.html").display()))?;
     let verdict = checked.report.verdict;
     if args.keep.is_none() && verdict == Verdict::Pass {
         results.files().remove(DATA)?;
