@@ -99,7 +99,7 @@ pub(crate) async fn topology(command: TopologyCommand) -> Result<(), Failure> {
             }
             let warnings: String =
                 topology.warnings().iter().map(|warning| format!("\nwarning: {warning}")).collect();
-            print(&format!("{topology}\n\n{}{warnings}", outlook_table(&topology)))
+            print(&format!("{topology}\n\n{}{warnings}", outlook_table(&topology, |_| true)))
         }
         TopologyCommand::Template(args) => print(&template(&args)?),
         TopologyCommand::Apply(args) => apply(args).await,
@@ -136,9 +136,16 @@ fn outlook_after(topology: &Topology, lost: &[u64]) -> Outlook {
     outlook(&ranked(topology), &lost, |zone, other| topology.rtt_ms(zone, other))
 }
 
-fn outlook_table(topology: &Topology) -> String {
+/// The table of `topology check` for the losses of zones and sites, which `tercet dev` shows.
+#[doc(hidden)]
+#[must_use]
+pub fn zone_and_site_losses(topology: &Topology) -> String {
+    outlook_table(topology, |loss| matches!(loss.kind, LossKind::Zone | LossKind::Site))
+}
+
+fn outlook_table(topology: &Topology, is_shown: fn(&Loss) -> bool) -> String {
     let mut rows = vec![row(topology, "nothing", &outlook_after(topology, &[]))];
-    for loss in topology.survives() {
+    for loss in topology.survives().into_iter().filter(is_shown) {
         rows.push(row(topology, &loss.to_string(), &outlook_after(topology, &loss.lost)));
     }
     let columns = [
@@ -252,7 +259,7 @@ mod tests {
 
     fn lines(template: &str) -> Vec<String> {
         let topology = Topology::template(template, 7_000).expect("a template");
-        outlook_table(&topology)
+        outlook_table(&topology, |_| true)
             .lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
             .collect()
@@ -303,7 +310,7 @@ mod tests {
     fn under_adaptive_geo_goes_on_as_city() {
         let mut topology = Topology::default_on(7_000).expect("the default");
         topology.durability.geo_regime = GeoRegime::Adaptive;
-        let text = outlook_table(&topology);
+        let text = outlook_table(&topology, |_| true);
         let last = |loss: &str| {
             let line = text.lines().find(|line| line.starts_with(loss)).expect(loss);
             line.split_whitespace().last().expect("a word").to_owned()
