@@ -195,7 +195,9 @@ def alarms(desk):
     desk.alarms("live", "cut_off_missed")
     wait_for("the cap is seen", lambda: desk.gauges().get(("live", "cap_used_permille")) == 790)
     desk.pay("live", [("B", day(-1), "1.00")])
+    desk("deliver", "--journal", "live", "--out", "outbox")
     desk.alarms("live", "cut_off_missed", "cap_nearly_used")
+    assert 'account "AAAACNBJ" has used 80 % of its cap in CNY' in desk("status").stdout
     before = time.time()
     desk("calendar", "run", "nodes.toml", "--until", f"{day(-1)} 23:00")
     after = time.time()

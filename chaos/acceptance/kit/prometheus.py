@@ -29,6 +29,7 @@ class Prometheus:
         rules = replaced(replaced(rules, r"for: \w+", "for: 1s"), r"\[2m\]", "[4s]")
         # A service's certificate of one minute is then due after a few seconds.
         rules = replaced(rules, "lifetime_seconds / 3", "lifetime_seconds * 0.85")
+        rules = replaced(rules, r'(?<="undelivered_seconds"\} > bool )900', "1")
         (dir / "prometheus.yml").write_text(config)
         (dir / "alerts.yml").write_text(rules)
         command = ["prometheus", f"--config.file={dir}/prometheus.yml", f"--storage.tsdb.path={dir}/data"]

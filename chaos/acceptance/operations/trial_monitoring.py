@@ -14,6 +14,7 @@ import time
 
 import pytest
 from kit import INSIDE, PATIENCE, ROOT, TERCET, Cluster, eventually, reason_of, skip_part, wait_for
+from kit.delivery import A, B, C, House
 from kit.disks import fill, mount
 from kit.prometheus import FILES, Prometheus, needs_prometheus
 
@@ -85,6 +86,35 @@ def a_service_certificate_expires(cluster, prometheus):
         prometheus.fires("TercetServiceCertificateExpiring", "who", expected)
 
 
+def a_delivery_stops(cluster, prometheus):
+    """Only a payment that waits for a delivery raises the alert. One that has waited for a second does so here."""
+    never, idle, stopped, stuck, blocked = houses = [House(cluster["b1"], cluster.dir, name) for name in ("never", "idle", "stopped", "stuck", "blocked")]
+    pay = lambda house, *flags: house.tercet("import", house.table((A, B)), *flags)
+    pay(never)
+    for house in houses[1:]:
+        pay(house)
+        house.deliver()
+    idle.append({"kind": "NOTE"})
+    idle.close(1)
+    pay(stopped)
+    # This run records a plan after the payment that it cannot deliver.
+    pay(stuck)
+    stuck.tercet("import", stuck.message("FIToFICstmrCdtTrf", [stuck.payment(A, B)]), "--payload", "hash")
+    stuck.deliver(code=6)
+    # This one records its whole plan, but cannot make a bank's folder.
+    (blocked.dir / "out" / C).touch()
+    blocked.tercet("import", blocked.table((A, C)))
+    blocked.tercet("deliver", "--out", "out", code=1)
+    prometheus.fires("TercetDeliveryStopped", "journal", ["blocked", "stopped", "stuck"])
+    (blocked.dir / "out" / C).unlink()
+    blocked.deliver()
+    stopped.deliver()
+    stuck.deliver("--originals", "inbox")
+    prometheus.fires("TercetDeliveryStopped", "journal", [])
+    ages = lambda: {labels["journal"]: age for labels, age in prometheus.query('max by (journal) (tercet_journal{what="undelivered_seconds"})')}
+    wait_for("nothing waits", lambda: ages() == {house.name: 0 for house in houses[1:]}, pause=0.2)
+
+
 def metrics_and_dashboard(prometheus):
     for name, kind in TYPES.items():
         assert prometheus.get("metadata", metric=f"tercet_{name}")[f"tercet_{name}"][0]["type"] == kind, name
@@ -125,6 +155,7 @@ def trial(dir):
         all_is_well(cluster, prometheus)
         queries = metrics_and_dashboard(prometheus)
 
+        a_delivery_stops(cluster, prometheus)
         a_service_certificate_expires(cluster, prometheus)
         cluster.pki.nodes("c1", valid="3d")
         cluster["c1"].client.admin("ReloadCertificates")

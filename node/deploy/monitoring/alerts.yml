@@ -334,8 +334,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "An account of journal {{ $labels.journal }} has used 80 % of its debit cap."
+          summary: "An account of journal {{ $labels.journal }} has used 80 % of its debit cap. The console and `tercet status` name it."
           runbook_url: docs/monitoring.md#a-cap-is-nearly-used-or-a-session-is-unsettled
+      - alert: TercetDeliveryStopped
+        expr: avg by (job, journal) (tercet_journal{what="undelivered_seconds"} > bool 900) > 0.5
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "An entry of journal {{ $labels.journal }} has waited 15 minutes for its delivery to the banks."
+          runbook_url: docs/monitoring.md#delivery-has-stopped
       - alert: TercetHoldOverdue
         expr: avg by (job, journal) (tercet_journal{what="hold_overdue_seconds"} > bool 90) > 0.5
         for: 30s

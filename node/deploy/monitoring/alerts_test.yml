@@ -340,6 +340,29 @@ tests:
           - { labels: '{alertname="TercetHoldOverdue", journal="j"}', value: 1 }
           - { labels: '{alertname="TercetHoldTimeoutsSuspended", journal="k"}', value: 1 }
 
+  - name: a stopped delivery alerts until it goes on, and an idle, slow or absent one does not
+    interval: 1m
+    input_series:
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="stopped", what="undelivered_seconds"}', values: "0+60x20 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="b1", journal="stopped", what="undelivered_seconds"}', values: "0+60x20 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="idle", what="undelivered_seconds"}', values: "0x30" }
+      - { series: 'tercet_journal{job="tercet", node="b1", journal="idle", what="undelivered_seconds"}', values: "0x30" }
+      # c1 lags, and has not heard of the last delivery.
+      - { series: 'tercet_journal{job="tercet", node="c1", journal="idle", what="undelivered_seconds"}', values: "901+60x30" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="slow", what="undelivered_seconds"}', values: "0+60x15 0+60x15" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="never", what="unsettled_seconds"}', values: "901+60x30" }
+    promql_expr_test:
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples: []
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - { labels: '{alertname="TercetDeliveryStopped", journal="stopped"}', value: 1 }
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 23m
+        exp_samples: []
+
   - name: each alarm of clearing fires, and ends
     interval: 1m
     input_series:

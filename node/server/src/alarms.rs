@@ -1,8 +1,9 @@
-//! The alarms of clearing: a cap that is nearly used, an old unsettled session, and what a calendar says is overdue.
+//! The alarms of clearing: a cap that is nearly used, an old unsettled session, a stopped delivery, and what a calendar says is overdue.
 //!
 //! Invariants: a scrape or a status reads only what the last survey has left, however many accounts there are; alarms change nothing, and
 //! a faulty calendar stops no node; ages follow the clock between two surveys.
 
+mod delivery;
 mod readings;
 mod survey;
 
@@ -31,19 +32,25 @@ const ALARMS_MAX: usize = 100;
 pub(crate) struct Alarms(Mutex<Arc<Surveyed>>);
 
 impl Alarms {
-    fn readings(&self, replica: &Replica) -> Readings {
+    fn readings(&self, replica: &Replica, reads: impl Fn(&str) -> bool) -> Readings {
         let surveyed = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Readings::of(&surveyed, (replica.params.clock)() / 1_000_000)
+        Readings::of(&surveyed, (replica.params.clock)() / 1_000_000, reads)
     }
 
-    /// The alarms that are raised now, of the calendar and of the journals that a caller `sees`.
-    pub(crate) fn raised(&self, replica: &Replica, sees: impl Fn(&str) -> bool) -> Vec<v1::ClearingAlarm> {
-        let alarms = self.readings(replica).alarms.into_iter();
+    /// The alarms that are raised now, of the calendar and of the journals that a caller `sees`. They name accounts only of the
+    /// journals that the caller `reads`.
+    pub(crate) fn raised(
+        &self,
+        replica: &Replica,
+        sees: impl Fn(&str) -> bool,
+        reads: impl Fn(&str) -> bool,
+    ) -> Vec<v1::ClearingAlarm> {
+        let alarms = self.readings(replica, reads).alarms.into_iter();
         alarms.filter(|alarm| alarm.journal.is_empty() || sees(&alarm.journal)).take(ALARMS_MAX).collect()
     }
 
     pub(crate) fn set_gauges(&self, replica: &Replica, metrics: &Metrics, sees: impl Fn(&str) -> bool) {
-        for (journal, what, value) in self.readings(replica).gauges {
+        for (journal, what, value) in self.readings(replica, |_| false).gauges {
             match journal {
                 Some(journal) if !sees(&journal) => {}
                 Some(journal) => metrics.journal.with_label_values(&[&*journal, what]).set(value),

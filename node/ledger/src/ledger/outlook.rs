@@ -19,14 +19,17 @@ impl Journal {
         self.balances.len()
     }
 
-    /// The thousandths that are used of the fullest debit cap among these balances. None: they have no cap.
+    /// The fullest debit cap among these balances: the thousandths that are used, its account and its currency. None: they have no cap.
     #[doc(hidden)]
     #[must_use]
-    pub fn fullest_cap(&self, balances: Range<usize>) -> Option<i128> {
+    pub fn fullest_cap(&self, balances: Range<usize>) -> Option<(i128, &str, &str)> {
         // Only declared accounts have caps.
         self.accounts.after(None).next()?;
         let numbers = (balances.start..balances.end.min(self.balances.len())).flat_map(u32::try_from);
-        numbers.filter_map(|number| self.balances.cap_used(number, self.days.date())).max()
+        let used = |number| Some((self.balances.cap_used(number, self.days.date())?, number));
+        let (used, number) = numbers.filter_map(used).max()?;
+        let (account, currency) = self.balances.name(number);
+        Some((used, account, currency))
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tercet_calendar::{Calendar, ENDING_SECONDS};
 use tercet_proto::canonical::BusinessDate;
+use tercet_proto::text::shown;
 use tercet_proto::v1;
 
 const NEARLY_USED_PERMILLE: i64 = 800;
@@ -18,6 +19,24 @@ const DATE_SECONDS: i64 = 5 * 86_400;
 
 /// A hold may be open for so long after its time. A wrong clock alone can delay it by a minute.
 const HOLD_GRACE_SECONDS: i64 = 90;
+
+/// An entry may wait so long for `tercet deliver`.
+const DELIVERY_GRACE_SECONDS: i64 = 900;
+
+/// The debit cap of which the largest share is used.
+#[derive(Debug, Clone)]
+pub(super) struct FullestCap {
+    pub(super) permille: i64,
+    pub(super) account: String,
+    pub(super) currency: String,
+}
+
+/// The delivery of a journal to its banks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Delivery {
+    /// The oldest entry that has not reached the banks' folders: since when it waits, and its seq.
+    pub(super) waiting: Option<(i64, u64)>,
+}
 
 /// The holds of a journal with a time-out.
 #[derive(Debug, Clone, Copy, Default)]
@@ -37,12 +56,14 @@ pub(super) struct Facts {
     pub(super) date_began: i64,
     /// That of the open session. None: it has no sessions.
     pub(super) round: Option<u32>,
-    /// Thousandths of its fullest cap.
-    pub(super) cap_used: Option<i64>,
+    /// None: it has no cap.
+    pub(super) cap: Option<FullestCap>,
     /// The oldest closed session that is not settled, and its end.
     pub(super) unsettled: Option<(u32, i64)>,
     /// None: it has never had a time-out.
     pub(super) holds: Option<TimedHolds>,
+    /// None: it has never been delivered.
+    pub(super) delivery: Option<Delivery>,
 }
 
 #[derive(Debug, Default)]
@@ -71,7 +92,12 @@ fn span(seconds: i64) -> String {
 }
 
 impl Readings {
-    pub(super) fn of(Surveyed { calendar, journals, missing }: &Surveyed, now: i64) -> Self {
+    /// Accounts are named only for the journals that the caller `reads`.
+    pub(super) fn of(
+        Surveyed { calendar, journals, missing }: &Surveyed,
+        now: i64,
+        reads: impl Fn(&str) -> bool,
+    ) -> Self {
         let mut readings = Self::default();
         if let Some(read) = calendar {
             readings.gauges.push((None, "unreadable", read.is_err().into()));
@@ -87,7 +113,9 @@ impl Readings {
         for facts in journals {
             let own =
                 calendar.iter().flatten().find(|it| it.journals().iter().any(|name| **name == *facts.name));
+            facts.cap.as_ref().inspect(|cap| readings.read_cap(&facts.name, cap, &reads));
             readings.read_journal(facts, own, now);
+            facts.delivery.inspect(|delivery| readings.read_delivery(&facts.name, *delivery, now));
             facts.holds.inspect(|holds| readings.read_holds(&facts.name, holds, now));
             own.inspect(|calendar| readings.compare(facts, calendar, now));
         }
@@ -139,18 +167,31 @@ impl Readings {
         }
     }
 
+    fn read_cap(&mut self, name: &Arc<str>, cap: &FullestCap, reads: impl Fn(&str) -> bool) {
+        let FullestCap { permille, account, currency } = cap;
+        self.set(name, "cap_used_permille", *permille);
+        if *permille >= NEARLY_USED_PERMILLE {
+            let percent = permille / 10;
+            let message = if reads(name) {
+                format!("account \"{}\" has used {percent} % of its cap in {currency}", shown(account))
+            } else {
+                format!("an account has used {percent} % of its cap; the journal's readers see which one")
+            };
+            self.raise("cap_nearly_used", name, message);
+        }
+    }
+
+    fn read_delivery(&mut self, name: &Arc<str>, delivery: Delivery, now: i64) {
+        let (age, seq) = delivery.waiting.map_or((0, 0), |(since, seq)| ((now - since).max(0), seq));
+        self.set(name, "undelivered_seconds", age);
+        if age > DELIVERY_GRACE_SECONDS {
+            let message = format!("the entry at seq {seq} has waited {} for `tercet deliver`", span(age));
+            self.raise("delivery_stopped", name, message);
+        }
+    }
+
     fn read_journal(&mut self, facts: &Facts, calendar: Option<&Calendar>, now: i64) {
         let Facts { name, date, .. } = facts;
-        if let Some(used) = facts.cap_used {
-            self.set(name, "cap_used_permille", used);
-            if used >= NEARLY_USED_PERMILLE {
-                self.raise(
-                    "cap_nearly_used",
-                    name,
-                    format!("an account has used {} % of its cap", used / 10),
-                );
-            }
-        }
         if facts.round.is_none() {
             return;
         }
@@ -207,6 +248,33 @@ mod tests {
     const CALENDAR: &str = "journals = 'j'\ntime_zone = 'Asia/Shanghai'\nvalid_from = 2026-09-01\nvalid_through = 2026-11-30\n\
         sessions = '12:00'\ncut_off = '16:30'\nholidays = '2026-10-01..2026-10-07'\nsettle_within = '1h'";
 
+    fn cap(permille: i64) -> FullestCap {
+        FullestCap { permille, account: "BANK-A".into(), currency: "CNY".into() }
+    }
+
+    #[test]
+    fn a_cap_alarm_names_the_account_to_those_who_may_read_it() {
+        for (reads, expected) in [
+            (true, "account \"BANK-A\" has used 85 % of its cap in CNY"),
+            (false, "an account has used 85 % of its cap; the journal's readers see which one"),
+        ] {
+            let mut readings = Readings::default();
+            readings.read_cap(&"j".into(), &cap(859), |_| reads);
+            assert_eq!(readings.alarms[0].message, expected);
+        }
+    }
+
+    #[test]
+    fn delivery_raises_an_alarm_only_when_an_entry_has_waited_long() {
+        for (since, age, alarms) in
+            [(None, 0, 0), (Some(1_100), 900, 0), (Some(1_099), 901, 1), (Some(2_005), 0, 0)]
+        {
+            let mut readings = Readings::default();
+            readings.read_delivery(&"j".into(), Delivery { waiting: since.map(|since| (since, 7)) }, 2_000);
+            assert_eq!((readings.gauges[0].2, readings.alarms.len()), (age, alarms), "{since:?}");
+        }
+    }
+
     #[test]
     fn holds_raise_an_alarm_when_they_are_long_overdue_or_suspended() {
         for (due, suspended, expected) in [
@@ -252,13 +320,14 @@ mod tests {
                 date: BusinessDate::parse(&format!("2026-{date}")).unwrap(),
                 date_began: began,
                 round: Some(round),
-                cap_used: Some(cap_used),
+                cap: Some(cap(cap_used)),
                 unsettled: is_unsettled.then_some((7, began)),
                 holds: None,
+                delivery: None,
             };
             let surveyed =
                 Surveyed { calendar: Some(Ok(calendar.clone())), journals: vec![facts], missing: Vec::new() };
-            let alarms = Readings::of(&surveyed, at(now)).alarms;
+            let alarms = Readings::of(&surveyed, at(now), |_| true).alarms;
             assert_eq!(
                 alarms.iter().map(|it| &*it.kind).collect::<Vec<_>>(),
                 expected,

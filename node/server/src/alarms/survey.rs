@@ -12,7 +12,8 @@ use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_proto::v1::settlement::Stage;
 use tokio::sync::watch;
 
-use super::readings::{Facts, Surveyed, TimedHolds};
+use super::delivery::{Entries, Progress};
+use super::readings::{Facts, FullestCap, Surveyed, TimedHolds};
 use crate::ledger::{Booking, Head, HoldSurvey, JOURNALS_AT_ONCE, Journal, LedgerError, Session};
 use crate::raft::group::Group;
 use crate::replica::Replica;
@@ -40,6 +41,7 @@ struct Known {
     read_through: u32,
     open: Vec<u32>,
     owing: BTreeMap<u32, Owing>,
+    progress: Progress,
 }
 
 pub(super) struct Survey {
@@ -93,6 +95,14 @@ impl Survey {
                             Err(error) => tracing::debug!(%error, journal = &*name, "no survey"),
                         }
                     }
+                    let entries = Entries { group, journal: &name };
+                    if let Err(error) = known.progress.follow(&entries, head.seq, || !*self.stopping.borrow())
+                    {
+                        tracing::debug!(%error, journal = &*name, "no survey of the delivery");
+                    }
+                    if let Some(facts) = &mut known.facts {
+                        facts.delivery = known.progress.delivery();
+                    }
                     self.known.insert(name, known);
                 }
             }
@@ -103,7 +113,11 @@ impl Survey {
         let missing = named.iter().filter(|name| has_all && !self.known.contains_key(**name));
         let missing = missing.map(|name| (*name).into()).collect();
         let is_watched = |it: &&Facts| {
-            it.round.is_some() || it.cap_used.is_some() || it.holds.is_some() || named.contains(&&*it.name)
+            it.round.is_some()
+                || it.cap.is_some()
+                || it.holds.is_some()
+                || it.delivery.is_some()
+                || named.contains(&&*it.name)
         };
         let mut journals: Vec<Facts> = self
             .known
@@ -113,7 +127,8 @@ impl Survey {
             .cloned()
             .collect();
         journals.sort_by_cached_key(|it| {
-            (!named.contains(&&*it.name), std::cmp::Reverse(it.cap_used), it.name.clone())
+            let used = it.cap.as_ref().map(|cap| cap.permille);
+            (!named.contains(&&*it.name), std::cmp::Reverse(used), it.name.clone())
         });
         journals.truncate(JOURNALS_MAX);
         Surveyed { calendar, journals, missing }
@@ -140,16 +155,21 @@ impl Reader<'_> {
                 date_began: ledger.last_cut_at(journal)?.unwrap_or(journal.creation().created_at_us)
                     / 1_000_000,
                 round: open.map(|open| open.round),
-                cap_used: None,
+                cap: None,
                 unsettled: None,
                 holds: None,
+                delivery: None,
             };
             (facts, journal.balance_count(), open)
         };
         let pieces = (0..balances).step_by(BALANCES_AT_ONCE).take_while(|_| self.goes_on());
-        let fullest =
-            pieces.filter_map(|from| self.journal(|it| it.fullest_cap(from..from + BALANCES_AT_ONCE))?);
-        facts.cap_used = fullest.max().map(|used| i64::try_from(used).unwrap_or(i64::MAX));
+        let fullest = |journal: &Journal, from: usize| {
+            let (used, account, currency) = journal.fullest_cap(from..from + BALANCES_AT_ONCE)?;
+            let permille = i64::try_from(used).unwrap_or(i64::MAX);
+            Some(FullestCap { permille, account: account.into(), currency: currency.into() })
+        };
+        let caps = pieces.filter_map(|from| self.journal(|journal| fullest(journal, from))?);
+        facts.cap = caps.max_by_key(|cap| cap.permille);
         facts.holds = self.timed_holds(known.was_recovering)?;
         if let Some(open) = open {
             self.read_sessions(known, open.number)?;

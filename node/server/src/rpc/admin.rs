@@ -68,7 +68,8 @@ impl AdminService {
     ) -> Result<Response<v1::NodeStatus>, Status> {
         let caller = Visitor::of(&request).cloned();
         let sees = |journal: &str| super::guard::observes(&self.node, caller.as_deref(), journal);
-        let clearing_alarms = self.node.alarms.raised(&self.node, sees);
+        let reads = |journal: &str| super::guard::sees(&self.node, caller.as_deref(), journal);
+        let clearing_alarms = self.node.alarms.raised(&self.node, sees, reads);
         Ok(Response::new(v1::NodeStatus {
             clearing_alarms,
             disk_space: self.node.disk_space(),
