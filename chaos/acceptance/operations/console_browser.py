@@ -1,11 +1,13 @@
-"""The console in Chromium, against five real nodes with TLS and roles. This makes the cluster and its data; console/browser.cjs looks.
+"""The console in Chromium, against five real nodes with TLS and roles. This makes the cluster, its data and its faults; console/browser.cjs looks.
 
     python chaos/acceptance console_browser [PICTURES]
 
 Needs `chromium` and `node` 20 on PATH, and the packages of console/package.json in NODE_PATH. Screenshots go to the folder PICTURES.
 """
 
+import base64
 import json
+import os
 import shutil
 import signal
 import subprocess
@@ -13,8 +15,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from kit import ALONE, DAY, NEXT_DAY, TERCET, Cluster, Pki
+from kit import ALONE, DAY, NEXT_DAY, REMOTE_LINES, TERCET, Cluster, Pki, eventually, set_cut, skip_part, wait_for
 from kit.console import UETR, Json, append, declaration, get, payment, start_console
+from kit.takeover import take_over
 
 BANKS = ["ICBKCNBJ", "ABOCCNBJ", "BKCHCNBJ", "PCBCCNBJ", "COMMCNSH", "CMBCCNBS", "SPDBCNSH", "CIBKCNBJ"]
 ROLES = {"svc/trial": "clearing-operator", "human/auditor": "auditor", "human/operator": "operator", "human/security": "security-admin"}
@@ -56,6 +59,69 @@ def drill(cluster: Cluster, reports: Path) -> None:
     cluster.whole()
 
 
+class Steps:
+    """What the browser's script asks for, by a method's name on a line. It gets the result as a line of JSON."""
+
+    def __init__(self, cluster: Cluster):
+        self.cluster = cluster
+        self.tracer: subprocess.Popen[bytes] | None = None
+
+    def serve(self, setting: Json) -> None:
+        command = ["timeout", "900", "node", str(Path(__file__).parent / "console/browser.cjs"), json.dumps(setting)]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as script:
+            assert script.stdin and script.stdout
+            for line in script.stdout:
+                print(json.dumps(getattr(self, line.strip())()), file=script.stdin, flush=True)
+        assert script.returncode == 0
+
+    def cut_a_link(self) -> None:
+        set_cut([self.cluster.line["b1", "c1"], self.cluster.line["c1", "b1"]], True)
+
+    def slow_a_disk(self) -> bool:
+        """strace delays the return of b2's flushes. False: it may not attach to a process here."""
+        node, flushes = self.cluster["b2"], "fdatasync,pwritev2"
+        if shutil.which("strace"):
+            delay = ["-e", f"trace={flushes}", "-e", f"inject={flushes}:delay_exit=120000"]
+            self.tracer = tracer = self.cluster.spawn(["strace", "-f", "-qq", "-o", "/dev/null", *delay, "-p", str(node.pid)])
+            wait_for("b2 flushes slowly", lambda: tracer.poll() is not None or eventually(node.client.status).flush_us >= 120_000)
+            if tracer.poll() is None:
+                return True
+        skip_part("the slow disk: strace cannot attach to a node here")
+        return False
+
+    def hold_a_node_back(self) -> None:
+        """The lines to c1 carry its heartbeats, but need minutes for these entries."""
+        self.cluster.shape_lines(rate=30_000)
+        node, text = self.cluster["a1"], lambda: base64.b64encode(os.urandom(16_000)).decode()
+        node.says("journal", "create", "bulk", "--currency", "CNY", "--business-date", DAY, "--class", "city")
+        for batch in range(20):
+            append(node.client, "bulk", [{"key": f"bulk-{batch}-{n}", "kind": "NOTE", "payload": text()} for n in range(8)])
+
+    def heal(self) -> None:
+        self.cluster.cut_lines(False)
+        self.cluster.shape_lines(rate=None)
+        if self.tracer:
+            self.tracer.terminate()
+            self.tracer.wait()
+
+    def place_holds(self) -> None:
+        """A hold with each kind of deadline, which together use 85 % of a cap. Then the journal's time-out changes."""
+        node = self.cluster["a1"]
+        hold = lambda key, **more: append(node.client, "switch", [payment(key, "PAYER-BANK", "PAYEE-BANK", 2_125, kind="HOLD", **more)])
+        amend = lambda *flags: node.says("journal", "amend", "--journal", "switch", *flags)
+        node.says("journal", "create", "switch", "--currency", "CNY", "--business-date", DAY)
+        append(node.client, "switch", [declaration("PAYER-BANK", 10_000)])
+        hold("endless")
+        amend("--hold-timeout", "3h", "--own-hold-timeouts")
+        hold("by-journal")
+        hold("by-itself", hold={"timeout_seconds": 3_600})
+        hold("by-date", expires_on=NEXT_DAY)
+        amend("--hold-timeout", "5h")
+
+    def take_over(self) -> None:
+        take_over(self.cluster["c1"])
+
+
 def refusals(url: str) -> None:
     answer, _ = get(url)
     assert answer.status == 200 and "default-src 'self'" in answer.headers["content-security-policy"]
@@ -68,12 +134,14 @@ def refusals(url: str) -> None:
 
 @pytest.mark.stage("console")
 def trial(dir: Path) -> str:
-    with Cluster(dir, tls=True, tail="[drills]\nallow = true\n") as cluster:
+    # strace cannot see into io_uring.
+    disk = "" if os.environ.get("TERCET_DISK") == "portable" else 'disk = "portable"'
+    with Cluster(dir, tls=True, tail="[drills]\nallow = true\n", storage=disk, lines=REMOTE_LINES) as cluster:
         pki: Pki = cluster.pki
         certs = {who: str(pki.client(who)) for who in ROLES if who != "svc/trial"}
         drill(cluster, dir / "reports")
         grants = [f'[[grants]]\nwho = "{who}"\nroles = ["{role}"]\n' for who, role in ROLES.items()]
-        grants[0] += 'journals = ["*"]\n'
+        grants[0] += 'journals = ["*"]\n\n[[grants]]\nwho = "svc/trial"\nroles = ["operator"]\n'
         (dir / "access.toml").write_text("\n".join(grants) + ALONE)
         cluster["a1"].says("access", "apply", str(dir / "access.toml"), certs="human-security")
         clear_a_day(cluster)
@@ -90,7 +158,8 @@ def trial(dir: Path) -> str:
             "chromium": shutil.which("chromium"),
             "pictures": sys.argv[1] if len(sys.argv) > 1 else None,
         }
-        subprocess.run(["node", str(Path(__file__).parent / "console/browser.cjs"), json.dumps(setting)], check=True, timeout=900)
-        cluster.extra[0].send_signal(signal.SIGINT)
-        assert [process.wait(60) for process in cluster.extra] == [0, 0], "a console ends cleanly on SIGINT and on SIGTERM"
-    return "five screens and a node's page in two languages and widths, with all nodes, without a zone, with only c1, and with none"
+        consoles = list(cluster.extra)
+        Steps(cluster).serve(setting)
+        consoles[0].send_signal(signal.SIGINT)
+        assert [process.wait(60) for process in consoles] == [0, 0], "a console ends cleanly on SIGINT and on SIGTERM"
+    return "five screens and a node's page in two languages and widths, with all nodes, with three faults, without a zone, with only c1, and with none"

@@ -44,18 +44,44 @@ function patch(shown, fresh) {
   old.slice(wanted.length).forEach((child) => child.remove());
 }
 
-// Lays the lines from the leader's tile: below the tiles if these stand in a row, otherwise on their left.
+// Where a node's tile lies within the map.
+function boxOf(node) {
+  const origin = document.querySelector(".wires").getBoundingClientRect();
+  const tile = document.querySelector(`[data-node="${CSS.escape(node)}"]`).getBoundingClientRect();
+  const [left, top] = [tile.left - origin.left, tile.top - origin.top];
+  return { left, right: left + tile.width, x: left + tile.width / 2, y: top + tile.height / 2, bottom: top + tile.height };
+}
+
 function layWires() {
-  const [svg, leader] = [document.querySelector(".wires"), document.querySelector(".tile.leader")];
-  if (!svg || !leader) return;
-  const origin = svg.getBoundingClientRect();
-  const boxOf = (tile) => {
-    const { left, top, width, height } = tile.getBoundingClientRect();
-    return { left: left - origin.left, x: left - origin.left + width / 2, y: top - origin.top + height / 2, bottom: top - origin.top + height };
-  };
-  const from = boxOf(leader);
-  const wires = [...svg.children].map((path) => ({ path, to: boxOf(document.querySelector(`[data-node="${CSS.escape(path.dataset.to)}"]`)) }));
-  const inRow = wires.every(({ to }) => Math.abs(to.x - from.x) > 8);
+  const map = document.querySelector(".map");
+  if (!map) return;
+  const inRow = getComputedStyle(map).flexDirection === "row";
+  layLeaderWires(inRow);
+  layDeadLinks(inRow);
+}
+
+// Lays each dead link with a cross in its middle: below the leader's lines if the tiles stand in a row, otherwise on their right.
+function layDeadLinks(inRow) {
+  const links = [...document.querySelectorAll(".wires .dead")];
+  links.forEach((link, at) => {
+    const [from, to] = [boxOf(link.dataset.from), boxOf(link.dataset.to)];
+    const step = Math.min(12, 28 / links.length) * at;
+    const lane = inRow ? Math.max(from.bottom, to.bottom) + 50 + step : Math.max(from.right, to.right) + 14 + step;
+    const aside = inRow ? 48 - step / 2 : step / 2;
+    const [course, x, y] = inRow
+      ? [`M${from.x + aside} ${from.bottom}V${lane}H${to.x + aside}V${to.bottom}`, (from.x + to.x) / 2 + aside, lane]
+      : [`M${from.right} ${from.y + aside}H${lane}V${to.y + aside}H${to.right}`, lane, (from.y + to.y) / 2 + aside];
+    link.querySelector(".course").setAttribute("d", course);
+    link.querySelector(".cross").setAttribute("d", `M${x - 6} ${y - 6}l12 12m0 -12l-12 12`);
+  });
+}
+
+// Lays the lines from the leader's tile: below the tiles if these stand in a row, otherwise on their left.
+function layLeaderWires(inRow) {
+  const leader = document.querySelector(".tile.leader");
+  if (!leader) return;
+  const from = boxOf(leader.dataset.node);
+  const wires = [...document.querySelectorAll(".wires > path")].map((path) => ({ path, to: boxOf(path.dataset.to) }));
   const along = (box) => (inRow ? box.x - from.x : box.y - from.y);
   for (const sign of [-1, 1]) {
     const side = wires.filter(({ to }) => Math.sign(along(to)) === sign).sort((a, b) => sign * (along(a.to) - along(b.to)));

@@ -10,12 +10,25 @@ use tercet_health::{Class, Group, Losses, Safety, Service, State, Trouble, Verdi
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
+use crate::faults::{Faults, NODE, ZONE, sentence};
 use crate::words::{Lang, Tone, say};
+
+/// The overview's banner.
+#[derive(Debug)]
+pub(crate) struct Banner {
+    /// The gravest fault. None: there is none, or the verdict says it.
+    pub(crate) cause: Option<String>,
+    /// Whether payments are accepted.
+    pub(crate) verdict: &'static str,
+    /// The other faults, and what may be lost next.
+    pub(crate) details: Vec<String>,
+}
 
 /// What the pages say of payments and nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct Health<'a> {
     pub(crate) safety: Safety,
+    pub(crate) faults: Faults<'a>,
     views: &'a [NodeView],
 }
 
@@ -31,7 +44,7 @@ pub(crate) fn class(status: &v1::GroupStatus, class: v1::DurabilityClass) -> Opt
 
 impl<'a> Health<'a> {
     pub(crate) fn new(views: &'a [NodeView], earlier: Option<&tercet_health::Earlier>) -> Self {
-        Self { safety: Safety::of(views, earlier), views }
+        Self { safety: Safety::of(views, earlier), faults: Faults::of(views), views }
     }
 
     fn group(&self, number: u32) -> Option<&Group> {
@@ -138,7 +151,7 @@ impl<'a> Health<'a> {
     }
 
     /// Whether payments are accepted.
-    pub(crate) fn headline(&self, lang: Lang) -> &'static str {
+    fn verdict(&self, lang: Lang) -> &'static str {
         let [city, geo] = self.services();
         match (city.verdict(), geo.verdict()) {
             _ if city == Service::Blind => {
@@ -151,9 +164,40 @@ impl<'a> Health<'a> {
         }
     }
 
-    /// The sentences after the headline: what is missing, what follows from it, and what may be lost next.
-    pub(crate) fn details(&self, lang: Lang) -> Vec<String> {
+    pub(crate) fn banner(&self, lang: Lang) -> Banner {
         let [city, geo] = self.services();
+        let explanation = self.explanation(lang, if city.verdict() > Verdict::Degraded { city } else { geo });
+        let mut details = self.causes(lang);
+        match explanation {
+            // Without any contact the verdict is the cause.
+            Some(why) if city == Service::Blind => {
+                return Banner { cause: None, verdict: self.verdict(lang), details: vec![why] };
+            }
+            Some(why) => details.insert(details.len().min(1), why),
+            None if details.is_empty() => details.extend(self.lesser_cause(lang)),
+            None => {}
+        }
+        let cause = (!details.is_empty()).then(|| details.remove(0));
+        details.extend(self.outlook(lang, cause.is_none()));
+        Banner { cause, verdict: self.verdict(lang), details }
+    }
+
+    /// What is wrong with the nodes and their links. The gravest comes first, and a fault comes before what may follow from it.
+    fn causes(&self, lang: Lang) -> Vec<String> {
+        let missing: Vec<&NodeView> = self.members().filter(|view| !self.serves(view)).collect();
+        let (alone, with_zone): (Vec<&NodeView>, Vec<&NodeView>) =
+            missing.iter().copied().partition(|view| self.is_served(&view.info.zone));
+        let lost = ["is out of contact", "are out of contact", "已失联"];
+        let zones = sentence(lang, ZONE, &sorted(with_zone.iter().map(|view| &view.info.zone)), lost);
+        let nodes = sentence(lang, NODE, &sorted(alone.iter().map(|view| &view.info.name)), lost);
+        let mut contact = [zones.into_iter().chain(nodes).collect(), self.faults.link_sentences(lang)];
+        // Nodes that answer the console are missing because of their links.
+        if missing.iter().all(|view| view.status.is_ok()) {
+            contact.reverse();
+        }
+        let troubled = |is_meant: fn(Trouble) -> bool, predicate| {
+            sentence(lang, NODE, &self.troubled(is_meant), predicate)
+        };
         let mut said = Vec::new();
         if self.is_unfenced() {
             let why = lang
@@ -161,47 +205,41 @@ impl<'a> Health<'a> {
             said.push(why.to_owned());
         }
         if self.awaits_salvage() {
-            said.push(
-                lang.t("Acknowledged payments may be missing.", "已确认的支付可能仍有缺失。").to_owned(),
-            );
+            let why = lang.t("Acknowledged payments may be missing.", "已确认的支付可能仍有缺失。");
+            said.push(why.to_owned());
         }
-        let missing = self.members().filter(|view| city != Service::Blind && !self.serves(view));
-        let (alone, with_zone): (Vec<&NodeView>, Vec<&NodeView>) =
-            missing.partition(|view| self.is_served(&view.info.zone));
-        let (zones, nodes) = (("Datacenter", "数据中心"), ("Node", "节点"));
-        let lost = ("out of contact", "已失联");
-        // After a takeover most nodes have no vote, and the cause says so.
-        let voteless = self
-            .troubled(|trouble| trouble == Trouble::NoVote)
-            .into_iter()
-            .filter(|_| city != Service::Alone);
-        for (names, (what, chinese_what), (how, chinese_how)) in [
-            (sorted(with_zone.iter().map(|view| &view.info.zone)), zones, lost),
-            (sorted(alone.iter().map(|view| &view.info.name)), nodes, lost),
-            (
-                self.troubled(|trouble| trouble == Trouble::TakesNoEntries),
-                nodes,
-                ("taking no entries", "已暂停写入"),
-            ),
-            (self.troubled(|trouble| matches!(trouble, Trouble::Behind(_))), nodes, ("behind", "日志落后")),
-            (voteless.collect(), nodes, ("without a vote", "没有投票权")),
-        ] {
-            let (plural, is) = if names.len() == 1 { ("", "is") } else { ("s", "are") };
-            if !names.is_empty() {
-                let names = lang.all(&names);
-                said.push(say!(
-                    lang,
-                    "{what}{plural} {names} {is} {how}.",
-                    "{chinese_what} {names} {chinese_how}。"
-                ));
-            }
+        said.extend(contact.concat());
+        said.extend(troubled(
+            |trouble| trouble == Trouble::TakesNoEntries,
+            ["is taking no entries", "are taking no entries", "已暂停写入"],
+        ));
+        said.extend(self.faults.node_sentences(lang));
+        said.extend(troubled(
+            |trouble| matches!(trouble, Trouble::Behind(_)),
+            ["is behind", "are behind", "日志落后"],
+        ));
+        // After a takeover most nodes have no vote, and the explanation says so.
+        if self.safety.service(Class::City) != Service::Alone {
+            said.extend(troubled(
+                |trouble| trouble == Trouble::NoVote,
+                ["is without a vote", "are without a vote", "没有投票权"],
+            ));
         }
-        said.extend(self.cause(lang, if city.verdict() > Verdict::Degraded { city } else { geo }));
-        said.extend(self.outlook(lang));
         said
     }
 
-    fn cause(&self, lang: Lang, service: Service) -> Option<String> {
+    /// Why the banner is amber although the nodes and their links work.
+    fn lesser_cause(&self, lang: Lang) -> Option<String> {
+        if views::backup(self.views).is_some_and(|backup| backup.stale) {
+            return Some(lang.t("The backup is stale.", "备份已滞后。").to_owned());
+        }
+        let warns = |view: &&NodeView| view.status.as_ref().is_ok_and(|status| !status.warnings.is_empty());
+        let names = sorted(self.views.iter().filter(warns).map(|view| &view.info.name));
+        sentence(lang, NODE, &names, ["has a warning", "have warnings", "有告警"])
+    }
+
+    /// Why a class is not served as usual.
+    fn explanation(&self, lang: Lang, service: Service) -> Option<String> {
         let (members, answering) =
             (self.members().count(), self.members().filter(|view| view.status.is_ok()).count());
         let answer = if answering == 1 { "answers" } else { "answer" };
@@ -241,8 +279,8 @@ impl<'a> Health<'a> {
         Some(fixed.to_owned())
     }
 
-    /// The losses that are near enough for the headline.
-    fn outlook(&self, lang: Lang) -> Vec<String> {
+    /// The losses that are near enough for the banner. It reassures only if `is_sound`.
+    fn outlook(&self, lang: Lang, is_sound: bool) -> Vec<String> {
         let [city, geo] = Class::ALL.map(|class| self.safety.smallest_losses(class));
         let is_near =
             |losses: &Losses| !losses.zones.is_empty() || losses.nodes.iter().any(|set| set.len() <= 2);
@@ -257,7 +295,7 @@ impl<'a> Health<'a> {
                 "Losing datacenter {lossy} would lose data.",
                 "若失去数据中心 {lossy}，将丢失数据。"
             ));
-        } else if self.safety.verdict() == Verdict::Safe {
+        } else if is_sound && self.safety.verdict() == Verdict::Safe {
             let safe = lang
                 .t("Any one datacenter can be lost without losing data.", "任一数据中心故障均不会丢失数据。");
             said.push(safe.to_owned());

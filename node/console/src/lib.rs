@@ -4,11 +4,13 @@
 //! | module | purpose |
 //! |---|---|
 //! | `server`, `route` | who is answered, and the address of each view |
-//! | `watch`, `history`, `latency`, `health` | the nodes' statuses and events; what is remembered of them; the state in a sentence |
+//! | `watch`, `history`, `latency` | the nodes' statuses and events, and what is remembered of them |
+//! | `health`, `faults` | the state in a few sentences; dead links and slow disks |
 //! | `cache`, `load`, `reader` | what a view reads of the journals, once for all viewers |
 //! | `page`, `words`, `figures` | HTML and SVG, in English and Chinese |
 
 mod cache;
+mod faults;
 mod figures;
 mod health;
 mod history;

@@ -3,6 +3,7 @@
 //! Invariant: every view reads a bounded amount, however many journals, accounts and entries there are, and says where it has stopped.
 
 pub(crate) mod drills;
+pub(crate) mod holds;
 pub(crate) mod journals;
 pub(crate) mod positions;
 pub(crate) mod search;
@@ -24,8 +25,7 @@ pub(crate) enum Content {
     Drills(drills::Drills),
     Journals(journals::Cards),
     Entries(v1::Journal, Vec<v1::StoredEntry>),
-    /// The newest entries of a span of time, and its first seq.
-    Span(v1::Journal, Vec<v1::StoredEntry>, u64),
+    Span(v1::Journal, Result<journals::Span, journals::BadSpan>),
     Accounts(v1::Journal, v1::GetBalancesResponse),
     Days(v1::Journal, Vec<v1::Day>),
     Statement(v1::Journal, journals::Statement),
@@ -102,9 +102,11 @@ pub(crate) async fn load(view: &View, sources: &Sources<'_>) -> Result<Content, 
             Content::Entries(journal, entries)
         }
         View::Span { journal, since, until, to } => {
-            let (entries, first_seq) =
-                Box::pin(journals::span(reader()?, journal, since, until, *to)).await?;
-            Content::Span(reader()?.journal(journal).await?, entries, first_seq)
+            let span = match journals::bounds(since, until) {
+                Ok(bounds) => Ok(Box::pin(journals::span(reader()?, journal, bounds, *to)).await?),
+                Err(why) => Err(why),
+            };
+            Content::Span(reader()?.journal(journal).await?, span)
         }
         View::Accounts { journal, page } => {
             let balances = reader()?.balances(journal, "", page, journals::ROWS).await?;

@@ -193,7 +193,7 @@ fn content(context: &Context<'_>, read: &Read) -> Markup {
         Content::Drills(all) => drills::screen(context.lang, all),
         Content::Journals(cards) => journals::cards(context, cards),
         Content::Entries(journal, entries) => journals::entries(context, journal, entries),
-        Content::Span(journal, entries, first_seq) => journals::span(context, journal, entries, *first_seq),
+        Content::Span(journal, span) => journals::span(context, journal, span),
         Content::Accounts(journal, page) => books::accounts(context, journal, page),
         Content::Days(journal, days) => books::days(context, journal, days),
         Content::Statement(journal, statement) => books::statement(context, journal, statement),

@@ -289,6 +289,7 @@ mod tests {
             View::Report { digest: "0".into() },
             View::Journals { page: odd.into() },
             View::Entries { journal: "0".into(), to: u64::MAX },
+            View::Span { journal: "j".into(), since: "2026-01-05T14:00".into(), until: odd.into(), to: 7 },
             View::Accounts { journal: "j".into(), page: odd.into() },
             View::Days { journal: "j".into(), date: "2026-01-05".into() },
             View::statement("j", odd, "2026-01-05"),

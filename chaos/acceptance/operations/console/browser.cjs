@@ -4,6 +4,7 @@
 
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
+const { createInterface } = require("node:readline");
 const { source: axe } = require("axe-core");
 const { chromium } = require("playwright-core");
 
@@ -14,6 +15,13 @@ const faults = [];
 
 const tercet = (...words) => execFileSync(setting.tercet, [...words, "--endpoint", setting.endpoint], { encoding: "utf8" });
 const sees = (page, selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
+
+// Has console_browser.py take one of its `Steps`, and returns the result.
+const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+async function ask(step) {
+  console.log(step);
+  return JSON.parse((await answers.next()).value);
+}
 
 // Opens a view, and waits until it has read its data.
 async function open(page, address, selector, text) {
@@ -150,6 +158,92 @@ async function nodes(page) {
   await sees(page, "#facts", "Certificate valid until");
 }
 
+// The newest entries of a span come first, and the form stays when its times are wrong.
+async function spans(page) {
+  const seqs = async () => (await page.locator("#entries tbody a").allInnerTexts()).map((seq) => Number(seq.slice(1)));
+  const stored = tercet("read", "--journal", "cnaps").trim().split("\n").map(JSON.parse);
+  const secondOf = (key) => Math.floor(stored.find(({ entry }) => entry.key === key).recordedAtUs / 1e6);
+  const [since, until] = [secondOf("first-0"), secondOf("second-0") + 1];
+  const within = stored.filter(({ recordedAtUs }) => recordedAtUs >= since * 1e6 && recordedAtUs < until * 1e6);
+  const wanted = within.map(({ seq }) => Number(seq)).reverse();
+  const show = async (...times) => {
+    for (const [at, name] of ["since", "until"].entries()) {
+      await page.locator(`[name=${name}]`).fill(new Date(times[at] * 1000).toISOString().replace(/(:00)?\.000Z$/, ""));
+    }
+    await page.locator(".fields button").click();
+  };
+  for (const [lang, byTime, count, older, empty, reversed, noTime] of [
+    ["en", "By time", `${wanted.length} entries in this time`, "Older", "Nothing was recorded", "The end lies before the beginning", "is not a time"],
+    ["zh", "按时间查询", `共 ${wanted.length} 笔`, "更早", "没有分录", "截止时间早于起始时间", "不是有效的时间"],
+  ]) {
+    await page.goto(`${setting.auditor}journal?journal=cnaps&lang=${lang}`);
+    await page.getByRole("link", { name: byTime }).click();
+    await show(until, since);
+    await sees(page, "#entries", reversed);
+    await show(since - 7200, since - 3600);
+    await sees(page, "#entries", empty);
+    await show(since, until);
+    await sees(page, "#entries", count);
+    const shown = await seqs();
+    await review(page, `span-${lang}`);
+    while (await page.getByRole("link", { name: older }).count()) {
+      await page.getByRole("link", { name: older }).click();
+      await sees(page, "#entries tbody a", new RegExp(`^#${shown.at(-1) - 1}$`));
+      shown.push(...(await seqs()));
+    }
+    assert.deepEqual(shown, wanted);
+    await open(page, `${setting.auditor}span?journal=cnaps&since=%3Cb%3Enoon&lang=${lang}`, "#entries", noTime);
+    assert.deepEqual([await page.locator("b").count(), await page.locator(".fields").count()], [0, 1]);
+  }
+}
+
+// The banner begins with a fault's cause, and the map draws it without scrolling.
+async function weaknesses(page) {
+  for (const [step, drawn, node, english, chinese] of [
+    ["cut_a_link", '.dead[data-from="b1"][data-to="c1"] .cross[d]', "b1", [/^The link between b1 and c1 is dead\./, "No link to c1"], [/^节点 b1 与 c1 之间的链路已中断/, "与 c1 链路中断"]],
+    ["slow_a_disk", '.tile.warn[data-node="b2"]', "b2", [/^Node b2 has a slow disk: a flush takes \d/, "Slow disk"], [/^节点 b2 磁盘缓慢/, "磁盘缓慢"]],
+    ["hold_a_node_back", '.behind[data-to="c1"][d]', "c1", [/^Node c1 is behind\./, "Behind"], [/^节点 c1 日志落后/, "日志落后"]],
+  ]) {
+    if ((await ask(step)) === false) continue;
+    for (const [lang, [cause, label]] of [["en", english], ["zh", chinese]]) {
+      await open(page, `${setting.auditor}?lang=${lang}`, "h1", cause);
+      await sees(page, `.tile[data-node="${node}"]`, label);
+      const { y, height } = await page.locator(drawn).boundingBox();
+      assert(height > 0 && y + height < page.viewportSize().height, `${step} is drawn at ${y} px`);
+      await review(page, `${step}-${lang}`);
+    }
+    await ask("heal");
+  }
+  await open(page, setting.auditor, "h1", /^Accepting payments\. Any one datacenter/);
+  assert.equal(await page.locator(".dead, .behind, .fault").count(), 0);
+}
+
+// An open hold shows the deadline that it was placed with. The alarm of the cap names the account to those who may read it.
+async function holds(page) {
+  await ask("place_holds");
+  const stored = tercet("read", "--journal", "switch").trim().split("\n").map(JSON.parse);
+  const after = (key, hours) => {
+    const placed = stored.find(({ entry }) => entry.key === key).recordedAtUs / 1000;
+    return new Date(placed + hours * 3_600_000).toISOString().slice(0, 19).replace("T", " ");
+  };
+  for (const [key, en, zh] of [
+    ["endless", "No deadline.", "无截止时间"],
+    ["by-date", "Expires with business date 2026-01-06.", "于营业日 2026-01-06 结束时到期"],
+    ["by-itself", `Times out at ${after("by-itself", 1)} UTC. It has its own`, `于 ${after("by-itself", 1)} UTC 超时。 本笔圈存自带`],
+    ["by-journal", `Times out at ${after("by-journal", 3)} UTC. The journal's`, `于 ${after("by-journal", 3)} UTC 超时。 圈存时账簿`],
+  ]) {
+    for (const [lang, deadline] of Object.entries({ en, zh })) {
+      await open(page, `${setting.auditor}search?journal=switch&q=${key}&lang=${lang}`, "#deadline", deadline);
+      assert.doesNotMatch(await page.locator("#voucher").innerText(), /Booked|已记账/);
+    }
+  }
+  await review(page, "hold-zh");
+  await open(page, `${setting.auditor}?lang=zh`, ".notice", /净借记限额即将用尽.*"PAYER-BANK" has used 85 %/);
+  await open(page, setting.auditor, ".notice", /A cap is nearly used up.*"PAYER-BANK" has used 85 %/);
+  await open(page, setting.operator, ".notice", "switch: an account has used 85 %");
+  assert.doesNotMatch(await page.content(), /PAYER-BANK/);
+}
+
 async function withoutTheRole(page) {
   for (const path of ["journals", "journal?journal=cnaps", "positions", "search?q=E2E-7", "entry?journal=cnaps&seq=9", "accounts?journal=cnaps", "days?journal=cnaps"]) {
     await open(page, setting.operator + path, "main", "roles: reader");
@@ -169,7 +263,7 @@ async function losses(page) {
   await open(page, setting.auditor, "h1", "Accepting payments.");
   await page.getByRole("switch").first().focus();
   kill("a1", "a2");
-  await sees(page, "h1", /Accepting payments\. Datacenter a is out of contact\. Losing node b1 or b2 or c1 would stop payments\./);
+  await sees(page, "h1", /^Datacenter a is out of contact\. Accepting payments\..* Losing node b1 or b2 or c1 would stop payments\./);
   await page.locator('.wires .lost[data-to="a1"][d]').waitFor({ state: "attached" });
   await review(page, "zone-lost");
   kill("b1", "b2");
@@ -186,7 +280,12 @@ async function losses(page) {
     if (name !== "events") await sees(page, "main", "Local read from c1.");
     await review(page, `city-lost-${name}`);
   }
-  await page.goto(setting.auditor);
+  await ask("take_over");
+  await open(page, `${setting.auditor}?lang=zh`, "h1", /^已确认的支付可能仍有缺失。/);
+  await open(page, `${setting.auditor}search?journal=switch&q=by-journal`, "#deadline", "is suspended");
+  await open(page, setting.auditor, "h1", /^Acknowledged payments may be missing\. Accepting payments\./);
+  assert.doesNotMatch(await page.locator("h1").innerText(), /without losing data/);
+  await review(page, "not-salvaged");
   kill("c1");
   await sees(page, "#recovery", "The console cannot see the cluster");
   assert.doesNotMatch(await page.locator("main").innerText(), /Down|no leader/i);
@@ -201,12 +300,13 @@ async function main() {
   page.on("pageerror", (error) => faults.push(`${page.url()}: ${error}`));
   page.on("console", (message) => /Content Security Policy/.test(message.text()) && faults.push(message.text()));
   try {
-    for (const part of [screens, forecasts, search, following, nodes, withoutTheRole, losses]) await part(page);
+    for (const part of [screens, forecasts, search, following, spans, nodes, weaknesses, holds, withoutTheRole, losses]) await part(page);
   } catch (error) {
     console.error(await page.locator("body").innerText(), faults);
     throw error;
   } finally {
     await browser.close();
+    process.stdin.destroy();
   }
   assert.deepEqual(faults, []);
 }

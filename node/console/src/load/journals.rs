@@ -5,7 +5,7 @@ use tercet_proto::v1;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::figures::{now_us, rate};
+use crate::figures::{SECOND, now_us, rate};
 use crate::reader::{Problem, Reader, has_sessions, head, is_systems, together, unless};
 
 const CARDS: u32 = 24;
@@ -28,6 +28,23 @@ pub(crate) struct Card {
     pub(crate) session: Option<v1::Session>,
     /// Entries a second since the page was read before.
     pub(crate) rate: Option<u64>,
+}
+
+/// A page of the entries that were recorded in a span of time.
+#[derive(Debug, Clone)]
+pub(crate) struct Span {
+    /// The newest first.
+    pub(crate) entries: Vec<v1::StoredEntry>,
+    /// Of the whole span.
+    pub(crate) first_seq: u64,
+    pub(crate) count: u64,
+}
+
+/// Why two times are not a span.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum BadSpan {
+    NoTime(String),
+    Reversed,
 }
 
 /// A statement, or its beginning.
@@ -71,30 +88,38 @@ pub(super) async fn entries(
     reader.newest(&journal.name, to, ROWS.into()).await
 }
 
-/// The microseconds of a time in UTC, as a browser's field sends it. None: the field is empty.
-fn parse_bound(text: &str) -> Result<Option<i64>, Problem> {
-    if text.is_empty() {
-        return Ok(None);
+/// The first microsecond of a span of time, and the one after its last. None: it is open at that end.
+type Bounds = (Option<i64>, Option<i64>);
+
+/// Reads two times in UTC, as a browser's fields send them.
+pub(super) fn bounds(since: &str, until: &str) -> Result<Bounds, BadSpan> {
+    let parse = |text: &str| {
+        if text.is_empty() {
+            return Ok(None);
+        }
+        let seconds = if text.matches(':').count() == 1 { ":00" } else { "" };
+        match OffsetDateTime::parse(&format!("{text}{seconds}Z"), &Rfc3339) {
+            Ok(at) => Ok(Some(at.unix_timestamp() * SECOND + i64::from(at.microsecond()))),
+            Err(_) => Err(BadSpan::NoTime(text.to_owned())),
+        }
+    };
+    match (parse(since)?, parse(until)?) {
+        (Some(since), Some(until)) if until < since => Err(BadSpan::Reversed),
+        bounds => Ok(bounds),
     }
-    let seconds = if text.matches(':').count() == 1 { ":00" } else { "" };
-    let at = OffsetDateTime::parse(&format!("{text}{seconds}Z"), &Rfc3339).map_err(|_| {
-        Problem::Refused(Reason::RangeInvalid, "write a time as 2026-01-05T14:00:00".to_owned())
-    })?;
-    Ok(Some(at.unix_timestamp() * 1_000_000 + i64::from(at.microsecond())))
 }
 
-/// Like [`entries`] within a span of time. Also returns the span's first seq.
+/// Like [`entries`] within a span of time.
 pub(super) async fn span(
     reader: &Reader,
     journal: &str,
-    since: &str,
-    until: &str,
+    (since_us, until_us): Bounds,
     to: u64,
-) -> Result<(Vec<v1::StoredEntry>, u64), Problem> {
+) -> Result<Span, Problem> {
     let request = v1::GetRangeRequest {
         journal: journal.into(),
-        since_us: parse_bound(since)?,
-        until_us: parse_bound(until)?,
+        since_us,
+        until_us,
         consistency: reader.consistency(),
     };
     let range = reader.client.get_range(&request).await?;
@@ -105,7 +130,7 @@ pub(super) async fn span(
     } else {
         reader.newest(journal, before + count, count.min(ROWS.into())).await?
     };
-    Ok((entries, range.first_seq))
+    Ok(Span { entries, first_seq: range.first_seq, count: range.count })
 }
 
 /// Frozen days from `date` backwards, or from the newest one.
@@ -154,4 +179,27 @@ pub(super) async fn statement(
         statement.balances = closing;
     }
     Ok(statement)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_span_needs_two_times_in_order() {
+        for (since, until, expected) in [
+            ("", "", Ok((None, None))),
+            ("1970-01-01T00:01", "", Ok((Some(60 * SECOND), None))),
+            ("", "1970-01-01T00:00:01.5", Ok((None, Some(1_500_000)))),
+            ("1970-01-01T00:00", "1970-01-01T00:00:00", Ok((Some(0), Some(0)))),
+            ("1970-01-01T00:00:01", "1970-01-01T00:00", Err(BadSpan::Reversed)),
+        ] {
+            assert_eq!(bounds(since, until), expected, "{since} {until}");
+        }
+        for text in
+            ["noon", "14:00", "2026-01-05", "2026-02-30T14:00", "2026-01-05T14:00+08:00", "12026-01-05T14:00"]
+        {
+            assert_eq!(bounds("", text), Err(BadSpan::NoTime(text.into())));
+        }
+    }
 }

@@ -11,6 +11,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::get_entry_request::By;
 use tokio::time::{Instant, timeout_at};
 
+use super::holds::{self, Deadline};
 use crate::reader::{Problem, Reader, head, is_systems, together, unless};
 
 /// Of the entries that a search or a trail shows.
@@ -26,6 +27,8 @@ const LINKS: usize = 2;
 pub(crate) struct Voucher {
     pub(crate) journal: v1::Journal,
     pub(crate) stored: v1::StoredEntry,
+    /// Only of an open hold.
+    pub(crate) deadline: Option<Deadline>,
     /// By seq: the entry, those that it links to, and those that link to any of them.
     pub(crate) trail: Vec<v1::StoredEntry>,
     /// Where links were looked for, or why they were not. None: that is still to be done.
@@ -175,6 +178,7 @@ pub(super) async fn voucher(
     until: Option<Instant>,
 ) -> Result<Voucher, Problem> {
     let stored = reader.entry(&journal.name, By::Seq(seq)).await?;
+    let deadline = holds::deadline(reader, &journal, &stored).await;
     let (mut trail, mut first) = (BTreeMap::from([(seq, stored.clone())]), stored.clone());
     for _ in 0..LINKS {
         let Some(key) = link_of(&first).map(str::to_owned) else { break };
@@ -194,7 +198,7 @@ pub(super) async fn voucher(
         trail.extend(linking.into_iter().map(|one| (one.seq, one)));
         Ok(searched)
     });
-    Ok(Voucher { journal, stored, trail: trail.into_values().collect(), searched })
+    Ok(Voucher { journal, stored, deadline, trail: trail.into_values().collect(), searched })
 }
 
 /// Searches one journal, or all but the system's.

@@ -18,6 +18,9 @@ fn headline(lang: Lang, kind: &str) -> (Tone, &'static str) {
         "hold_timeouts_suspended" => {
             (Tone::Warn, lang.t("Holds wait for the recovery", "圈存超时因恢复未完成而暂停"))
         }
+        "delivery_stopped" => {
+            (Tone::Bad, lang.t("Delivery to the banks has stopped", "向参与行下发文件已中断"))
+        }
         "business_date_old" => (Tone::Warn, lang.t("The business date is old", "营业日长期未切换")),
         "session_end_missed" => (Tone::Warn, lang.t("A session's end was missed", "场次未按时截止")),
         "cut_off_missed" => (Tone::Bad, lang.t("A cut-off was missed", "日切未按时执行")),

@@ -7,9 +7,9 @@ use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::posting::Side;
 
 use super::Context;
-use super::parts::{badge, button_to, columns, command, fact, text};
+use super::parts::{badge, button_to, columns, command, fact, notice, text};
 use crate::figures::{amount, moment};
-use crate::load::journals::{Card, Cards};
+use crate::load::journals::{BadSpan, Card, Cards, Span};
 use crate::reader::{has_sessions, head, is_systems};
 use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
@@ -116,16 +116,13 @@ pub(super) fn entries(context: &Context<'_>, journal: &v1::Journal, entries: &[v
     }
 }
 
-/// The entries of a span of time that begins with `first_seq`, the newest first.
-pub(super) fn span(
-    context: &Context<'_>,
-    journal: &v1::Journal,
-    entries: &[v1::StoredEntry],
-    first_seq: u64,
-) -> Markup {
+/// The entries of a span of time, the newest first. The form stays if its times are wrong.
+pub(super) fn span(context: &Context<'_>, journal: &v1::Journal, span: &Result<Span, BadSpan>) -> Markup {
     let lang = context.lang;
     let View::Span { since, until, .. } = context.view else { return html! {} };
-    let older = entries.last().filter(|oldest| oldest.seq > first_seq).map(|oldest| View::Span {
+    let older =
+        span.as_ref().ok().and_then(|span| span.entries.last().filter(|oldest| oldest.seq > span.first_seq));
+    let older = older.map(|oldest| View::Span {
         journal: journal.name.clone(),
         since: since.clone(),
         until: until.clone(),
@@ -142,8 +139,21 @@ pub(super) fn span(
                 button .button { (lang.t("Show", "查询")) }
             }
             div #entries data-region {
-                @if entries.is_empty() { p .muted { (lang.t("Nothing was recorded in this time.", "该时段内没有分录。")) } }
-                @else { (table(lang, journal, entries, 0)) }
+                @match span {
+                    Err(BadSpan::Reversed) => { (notice(Tone::Warn, html! {
+                        (lang.t("The end lies before the beginning. Correct one of the times.", "截止时间早于起始时间，请修改后重新查询。"))
+                    })) }
+                    Err(BadSpan::NoTime(written)) => { (notice(Tone::Warn, html! {
+                        "“" (text(written)) "”"
+                        (lang.t(" is not a time. Write it in UTC, as 2026-01-05T14:00:00.", "不是有效的时间。请按 2026-01-05T14:00:00 的格式填写 UTC 时间。"))
+                    })) }
+                    Ok(Span { count: 0, .. }) => { p .muted { (lang.t("Nothing was recorded in this time.", "该时段内没有分录。")) } }
+                    Ok(Span { entries, count, .. }) => {
+                        @let count = crate::figures::entries(lang, *count);
+                        h2 { (say!(lang, "{count} in this time, the newest first", "该时段内共 {count}，最新的在前")) }
+                        (table(lang, journal, entries, 0))
+                    }
+                }
             }
             @if let Some(older) = older { a .button href=(older.href(lang)) { (lang.t("Older", "更早")) } }
         }
@@ -156,7 +166,7 @@ pub(super) fn table(lang: Lang, journal: &v1::Journal, entries: &[v1::StoredEntr
         lang.t("Seq", "序号"),
         lang.t("Time", "时间"),
         lang.t("Kind", "类型"),
-        lang.t("Key", "幂等键"),
+        lang.t("Key or reference", "幂等键或参考号"),
         lang.t("Payer → payee", "付款方 → 收款方"),
     ];
     html! {
@@ -167,7 +177,7 @@ pub(super) fn table(lang: Lang, journal: &v1::Journal, entries: &[v1::StoredEntr
                     td .tight { a href=(View::entry(&journal.name, stored.seq).href(lang)) { "#" (stored.seq) } }
                     td .tight.muted { (moment(stored.recorded_at_us)) }
                     td .tight { (lang.kind(entry)) }
-                    td .key.muted { (text(&entry.key)) }
+                    td .key.muted { (text(reference(entry))) }
                     td .parties {
                         (summary(lang, entry))
                         @if let Some(refusal) = &stored.refused {
@@ -182,6 +192,13 @@ pub(super) fn table(lang: Lang, journal: &v1::Journal, entries: &[v1::StoredEntr
             } } }
         }
     }
+}
+
+/// What a bank would quote. The key of an imported entry is a hash, so one of its references stands in.
+fn reference(entry: &v1::Entry) -> &str {
+    let references = entry.references.iter().filter(|_| entry.key.starts_with("iso:"));
+    let mut ids = references.flat_map(|of| [&of.end_to_end_id, &of.transaction_id, &of.uetr]);
+    ids.find(|id| !id.is_empty() && *id != "NOTPROVIDED").unwrap_or(&entry.key)
 }
 
 /// The sum of one side in each currency.

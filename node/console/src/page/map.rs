@@ -1,4 +1,4 @@
-//! The map of the overview: cities, their datacenters, a tile for each node, and the lines from the leader.
+//! The map of the overview: cities, their datacenters, a tile for each node, the lines from the leader, and the dead links.
 //!
 //! Only the browser knows where the tiles lie, so the script gives each line its course.
 
@@ -92,7 +92,9 @@ pub(super) fn map(
     let nodes = shown(views);
     let led = |view: &&&NodeView| {
         map.leader.is_some_and(|(name, leader)| {
-            name != view.info.name && health::replica(leader, view.info.id).is_some()
+            name != view.info.name
+                && health::replica(leader, view.info.id).is_some()
+                && !health.faults.is_dead(name, &view.info.name)
         })
     };
     html! {
@@ -106,7 +108,11 @@ pub(super) fn map(
             }
             svg .wires aria-hidden="true" {
                 @for node in nodes.iter().filter(led) {
-                    path .lost[health.is_silent(group, node)] data-to=(node.info.name) {}
+                    @let is_behind = matches!(health.state(group, node), Some(State::Behind(_)));
+                    path .lost[health.is_silent(group, node)] .behind[is_behind] data-to=(node.info.name) {}
+                }
+                @for (from, to) in &health.faults.dead_links {
+                    g .dead data-from=(from) data-to=(to) { path .course {} path .cross {} }
                 }
             }
         }
@@ -162,9 +168,12 @@ impl Map<'_> {
         let heard_ms =
             heard_ms.or_else(|| cluster.heard_us.get(name).map(|heard| ms_between(*heard, now_us)));
         let index = views::group_of(view, self.group).map(|status| format_count(status.last_index));
+        let faults = self.health.faults.labels(lang, name);
+        let tone = if faults.is_empty() { tone } else { tone.max(Tone::Warn) };
         html! {
             div class={ "tile " (tone.class()) @if leads.is_some() { " leader" } @if is_next { " next" } } data-node=(name) {
                 p .name { strong { (link(lang, name)) } span { (word) } }
+                @for (tone, label) in &faults { p class={ "fault " (tone.class()) } { (label) } }
                 p .flag { @if is_next { (lang.t("Would lead", "接任主节点")) } }
                 @if let Some(&v1::GroupStatus { term, .. }) = leads {
                     p { (say!(lang, "Term {term}", "任期 {term}")) }

@@ -109,7 +109,13 @@ pub(super) fn screen(context: &Context<'_>, history: &History, health: &Health<'
         },
     ];
     html! {
-        div .title data-region { (title) @if let Some((tone, word)) = standing { (badge(tone, word)) } }
+        div .title data-region {
+            (title)
+            p {
+                @for (tone, label) in health.faults.labels(lang, name) { (badge(tone, &label)) " " }
+                @if let Some((tone, word)) = standing { (badge(tone, word)) }
+            }
+        }
         div .notices data-region {
             @if let Err(why) = &view.status {
                 (notice(Tone::Bad, html! { strong { (lang.t("It does not answer this console.", "该节点未响应控制台。")) } " " span lang="en" { (text(why)) } }))

@@ -10,7 +10,7 @@ use super::parts::{badge, columns, command, figure, icon, notice, text};
 use super::sparklines::{self, Line};
 use super::{Context, alarms, map, nodes};
 use crate::figures::{duration, entries, milliseconds, moment};
-use crate::health::{Health, working_leader};
+use crate::health::{Banner, Health, working_leader};
 use crate::history::{History, Sample};
 use crate::route::View;
 use crate::words::{Lang, Tone, say};
@@ -56,12 +56,19 @@ fn headline(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>) -
     };
     let running = views::steering(&cluster.views).and_then(|status| status.operation.as_ref());
     let warnings = views::warnings(&cluster.views).len();
+    let Banner { cause, verdict, details } = health.banner(lang);
     let plural = if warnings == 1 { "warning" } else { "warnings" };
     html! {
         section #headline class={ "headline " (tone.class()) } data-region {
             span .mark { (icon(outline)) }
             div {
-                h1 { strong { (health.headline(lang)) } " " span { (health.details(lang).join(lang.t(" ", ""))) } }
+                h1 {
+                    strong { (cause.as_deref().unwrap_or(verdict)) } " "
+                    span {
+                        @if cause.is_some() { em { (verdict) } (lang.t(" ", "")) }
+                        (details.join(lang.t(" ", "")))
+                    }
+                }
                 @if let Some(running) = running { p { (lang.t("Under way: ", "正在进行：")) (text(&running.what)) } }
                 @if cluster.views.iter().any(|view| view.status.is_ok()) { (backup(lang, views::backup(&cluster.views))) }
             }

@@ -12,7 +12,8 @@ use tercet_proto::views::NodeView;
 use super::*;
 use crate::history::{Sample, Span};
 use crate::load::drills::{Checked, Digest, Drill, Drills};
-use crate::load::journals::{Card, Cards, Statement};
+use crate::load::holds::Deadline;
+use crate::load::journals::{BadSpan, Card, Cards, Statement};
 use crate::load::positions::{Cap, Positions, caps_of};
 use crate::load::search::{Found, Search, Searched, Voucher, seq_in};
 use crate::reader::Problem;
@@ -208,10 +209,10 @@ fn the_overview_says_each_state_in_a_sentence() {
             },
             "warn",
             &[
-                "Accepting payments.",
-                "Datacenter b is out of contact. Losing node a1 or a2 or c1 would stop payments.",
+                "<strong>Datacenter b is out of contact.</strong>",
+                "<em>Accepting payments.</em> Losing node a1 or a2 or c1 would stop payments.",
             ],
-            &["数据中心 b 已失联。若再失去节点 a1 或 a2 或 c1，支付将中断。"],
+            &["<strong>数据中心 b 已失联。</strong>", "若再失去节点 a1 或 a2 或 c1，支付将中断。"],
         ),
         (
             |all| {
@@ -220,7 +221,9 @@ fn the_overview_says_each_state_in_a_sentence() {
             },
             "warn",
             &[
-                "Node a2 is behind. Losing datacenter b, or any 2 of the nodes a1, b1, b2 and c1, would stop payments.",
+                "<strong>Node a2 is behind.</strong>",
+                "class=\"behind\" data-to=\"a2\"",
+                "Losing datacenter b, or any 2 of the nodes a1, b1, b2 and c1, would stop payments.",
             ],
             &["节点 a2 日志落后。"],
         ),
@@ -337,10 +340,100 @@ fn the_overview_says_each_state_in_a_sentence() {
             [english, chinese],
         );
         assert!(page.contains(&format!("class=\"headline {tone}\"")), "{english:?} is not {tone}");
-        assert!(
-            *tone != "bad" || !page.contains("Any one datacenter") || page.contains("Not fenced"),
-            "{english:?}"
-        );
+        assert_eq!(page.contains("Any one datacenter"), *tone == "good", "{english:?}");
+    }
+}
+
+/// The node at `from` gets no answer from the one at `to`.
+fn cut(cluster: &mut Cluster, from: usize, to: usize) {
+    let node_id = cluster.views[to].info.id;
+    node(cluster, from).links.push(v1::LinkStatus { node_id, silent_ms: 5_000, slow: false });
+}
+
+#[test]
+fn the_banner_begins_with_the_cause_and_the_map_draws_it() {
+    type Row = (fn(&mut Cluster), [&'static str; 2], &'static [&'static str], &'static [&'static str]);
+    let rows: &[Row] = &[
+        (
+            |all| cut(all, 4, 2),
+            ["The link between b1 and c1 is dead.", "节点 b1 与 c1 之间的链路已中断。"],
+            &["class=\"dead\" data-from=\"b1\" data-to=\"c1\"", "No link to c1", "No link to b1"],
+            &["与 c1 链路中断"],
+        ),
+        (
+            |all| {
+                (0..4).for_each(|other| cut(all, other, 4));
+                leader(all).replicas[4].last_contact_ms = Some(9_000);
+            },
+            [
+                "The links from a1, a2, b1 and b2 to c1 are dead.",
+                "节点 a1、a2、b1 和 b2 与 c1 之间的链路已中断。",
+            ],
+            &["Datacenter c is out of contact.", "data-from=\"a1\" data-to=\"c1\""],
+            &["数据中心 c 已失联。"],
+        ),
+        (
+            |all| [(1, 2), (1, 3), (2, 3)].into_iter().for_each(|(from, to)| cut(all, from, to)),
+            ["The links from a2 and b1 to b2 are dead.", "节点 a2 和 b1 与 b2 之间的链路已中断。"],
+            &["The link between a2 and b1 is dead."],
+            &[],
+        ),
+        (
+            |all| {
+                lose(all, 1..2, 0);
+                cut(all, 2, 1);
+                cut(all, 2, 4);
+            },
+            ["Node a2 is out of contact.", "节点 a2 已失联。"],
+            &["The link between b1 and c1 is dead.", ">No link to c1<"],
+            &[],
+        ),
+        (
+            |all| {
+                node(all, 3).flush_us = 120_000;
+                leader(all).committed_index = 1_190;
+                leader(all).replicas[3].matched_index = 7;
+            },
+            ["Node b2 has a slow disk: a flush takes 120 ms.", "节点 b2 磁盘缓慢，刷盘耗时达 120 毫秒。"],
+            &["Node b2 is behind.", "Slow disk: 120 ms"],
+            &["磁盘缓慢：120 毫秒"],
+        ),
+        (
+            |all| (node(all, 0).flush_us, node(all, 2).flush_us) = (60_000, 90_000),
+            [
+                "Nodes a1 and b1 have slow disks: a flush takes up to 90 ms.",
+                "节点 a1 和 b1 磁盘缓慢，刷盘耗时达 90 毫秒。",
+            ],
+            &["tile warn leader", "Slow disk: 60 ms"],
+            &[],
+        ),
+        (
+            |all| node(all, 1).encryption_lost = true,
+            ["Node a2 is no longer encrypted.", "节点 a2 已不再加密。"],
+            &["Not encrypted"],
+            &["未加密"],
+        ),
+        (
+            |all| node(all, 0).unsalvaged.push(v1::UnsalvagedHistory::default()),
+            ["Acknowledged payments may be missing.", "已确认的支付可能仍有缺失。"],
+            &[],
+            &[],
+        ),
+        (
+            |all| node(all, 1).warnings.push(ODD.into()),
+            ["Node a2 has a warning.", "节点 a2 有告警。"],
+            &[],
+            &[],
+        ),
+    ];
+    for (change, causes, english, chinese) in rows {
+        let (mut cluster, view) = (healthy(), View::of(Screen::Overview));
+        change(&mut cluster);
+        let page =
+            |texts: [&[&str]; 2]| shows(&cluster, &History::default(), &view, &Known::default(), texts);
+        let [first, chinese_first] = causes.map(|cause| format!("<h1><strong>{cause}</strong>"));
+        page([&[&first, "<em>Accepting payments.</em>"], &[&chinese_first, "<em>正常受理支付。</em>"]]);
+        assert!(!page([english, chinese]).contains("without losing data"), "{causes:?}");
     }
 }
 
@@ -546,9 +639,27 @@ fn journals_and_entries_are_exact_and_users_text_stays_text() {
         View::Span { journal: "cnaps".into(), since: "2026-01-05T14:00".into(), until: String::new(), to: 0 };
     content_shows(
         &span,
-        Content::Span(journal(), vec![payment(7)], 3),
-        [&["14%3A00&amp;to=6"], &["起始时间"]],
+        Content::Span(
+            journal(),
+            Ok(crate::load::journals::Span { entries: vec![payment(7)], first_seq: 3, count: 5 }),
+        ),
+        [&["14%3A00&amp;to=6", "5 entries in this time"], &["起始时间", "共 5 笔"]],
     );
+    for (why, english, chinese) in [
+        (BadSpan::Reversed, "The end lies before the beginning.", "截止时间早于起始时间"),
+        (BadSpan::NoTime(ODD.into()), "is not a time.", "不是有效的时间"),
+    ] {
+        let texts: [&[&str]; 2] = [&[english, "value=\"2026-01-05T14:00\""], &[chinese]];
+        content_shows(&span, Content::Span(journal(), Err(why)), texts);
+    }
+    let references = v1::References {
+        end_to_end_id: "NOTPROVIDED".into(),
+        transaction_id: "TX-8".into(),
+        ..Default::default()
+    };
+    let entry = v1::Entry { key: "iso:7f".into(), references: Some(references), ..Default::default() };
+    let imported = Content::Entries(journal(), vec![v1::StoredEntry { entry: Some(entry), ..payment(7) }]);
+    content_shows(&View::entries("cnaps"), imported, [&["TX-8"], &["TX-8"]]);
     let entries = || Content::Entries(journal(), vec![payment(7), refused(6)]);
     let english = [LARGEST, ESCAPED, "Refused: A limit would be exceeded", "Pause", "to=5"];
     content_shows(&View::entries("cnaps"), entries(), [&english, &["已拒绝：超出限额", LARGEST]]);
@@ -570,6 +681,7 @@ fn a_voucher_says_what_has_become_of_its_entry_and_a_search_where_it_has_looked(
         journal: journal(),
         trail: vec![stored.clone(), refused(8)],
         stored,
+        deadline: None,
         searched: Some(Ok(Searched::default())),
     };
     let undone = v1::StoredEntry { undone: Some(v1::Undone::default()), ..payment(7) };
@@ -621,6 +733,35 @@ fn a_voucher_says_what_has_become_of_its_entry_and_a_search_where_it_has_looked(
 }
 
 #[test]
+fn an_open_hold_shows_its_deadline_and_is_not_called_booked() {
+    let time = |is_own, is_suspended| Deadline::Time { at_us: 30 * SECOND, is_own, is_suspended };
+    for (deadline, english, chinese) in [
+        (time(true, false), "00:00:30 UTC.</strong> It has its own time-out of 30 s.", "自带 30 秒的超时"),
+        (time(false, false), "time-out was 30 s when", "账簿的超时为 30 秒"),
+        (time(false, true), "00:00:30 UTC is suspended.", "超时已暂停"),
+        (Deadline::Date("2026-01-06".into()), "Expires with business date 2026-01-06.", "营业日 2026-01-06"),
+        (Deadline::Never, "No deadline.", "无截止时间"),
+        (Deadline::Unknown, "deadline is not known", "截止时间未知"),
+    ] {
+        let stored = v1::StoredEntry {
+            entry: Some(v1::Entry { kind: v1::entry::Kind::Hold.into(), ..Default::default() }),
+            fate: Some(v1::Fate { state: v1::fate::State::Open.into(), ..Default::default() }),
+            ..payment(7)
+        };
+        let voucher = Voucher {
+            journal: journal(),
+            stored,
+            deadline: Some(deadline),
+            trail: Vec::new(),
+            searched: None,
+        };
+        let texts: [&[&str]; 2] = [&[english, "Open hold"], &[chinese, "圈存中"]];
+        let page = content_shows(&View::entry("cnaps", 7), Content::Entry(Box::new(voucher)), texts);
+        assert!(!page.contains("Booked"), "{page}");
+    }
+}
+
+#[test]
 fn a_refused_voucher_says_for_which_account_and_by_how_much() {
     for (refusal, english, chinese) in [
         (
@@ -633,7 +774,8 @@ fn a_refused_voucher_says_for_which_account_and_by_how_much() {
         (Refused::new(Reason::ReversedAlready).with(4), ">#4</a>", "参见"),
     ] {
         let stored = v1::StoredEntry { refused: Some(refusal.refusal().into_message()), ..payment(7) };
-        let voucher = Voucher { journal: journal(), stored, trail: Vec::new(), searched: None };
+        let voucher =
+            Voucher { journal: journal(), stored, deadline: None, trail: Vec::new(), searched: None };
         content_shows(&View::entry("cnaps", 7), Content::Entry(Box::new(voucher)), [&[english], &[chinese]]);
     }
 }

@@ -9,7 +9,8 @@ use tercet_proto::v1::posting::Side;
 
 use super::journals::{summary, sums, table};
 use super::parts::{badge, fact, notice, problem, text};
-use crate::figures::{amount, exact_moment, hex, total};
+use crate::figures::{amount, duration, exact_moment, hex, moment, ms_between, total};
+use crate::load::holds::Deadline;
 use crate::load::search::Voucher;
 use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
@@ -36,6 +37,7 @@ pub(super) fn voucher(lang: Lang, voucher: &Voucher) -> Markup {
                     (lang.t("It has no effect on any balance.", "本分录不影响任何余额。"))
                 }))
             }
+            @if let Some(when) = &voucher.deadline { (deadline(lang, stored, when)) }
             @if entry.body.is_some() && entry.kind() != v1::entry::Kind::Hold { p .subject { (summary(lang, entry)) } }
             @if !entry.postings.is_empty() {
                 div .sides { (side(lang, voucher, entry, Side::Debit)) (side(lang, voucher, entry, Side::Credit)) }
@@ -70,19 +72,71 @@ fn cause(lang: Lang, journal: &v1::Journal, entry: &v1::Entry, refusal: &v1::Ref
     }
 }
 
-/// Whether it is booked, and what has become of it.
+/// When an open hold ends by itself, and by which rule.
+fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline) -> Markup {
+    let (tone, when, why) = match *deadline {
+        Deadline::Never => (
+            Tone::Plain,
+            say!(lang, "No deadline.", "无截止时间。"),
+            say!(lang, "It stays open until it is posted or voided.", "入账或解圈之前一直有效。"),
+        ),
+        Deadline::Date(ref date) => (
+            Tone::Good,
+            say!(lang, "Expires with business date {date}.", "于营业日 {date} 结束时到期。"),
+            say!(lang, "It can be posted until that date's cut-off.", "该营业日日切之前仍可入账。"),
+        ),
+        Deadline::Time { at_us, is_suspended: true, .. } => {
+            let at = moment(at_us);
+            (
+                Tone::Warn,
+                say!(lang, "Its time-out at {at} UTC is suspended.", "原定 {at} UTC 的超时已暂停。"),
+                say!(
+                    lang,
+                    "It does not time out until the recovery is finished.",
+                    "灾备恢复完成之前不会超时。"
+                ),
+            )
+        }
+        Deadline::Time { at_us, is_own, .. } => {
+            let (at, after) = (moment(at_us), duration(lang, ms_between(stored.recorded_at_us, at_us)));
+            let why = if is_own {
+                say!(lang, "It has its own time-out of {after}.", "本笔圈存自带 {after}的超时。")
+            } else {
+                say!(
+                    lang,
+                    "The journal's time-out was {after} when it was placed.",
+                    "圈存时账簿的超时为 {after}。"
+                )
+            };
+            (Tone::Good, say!(lang, "Times out at {at} UTC.", "于 {at} UTC 超时。"), why)
+        }
+        Deadline::Unknown => (
+            Tone::Warn,
+            say!(lang, "Its deadline is not known.", "截止时间未知。"),
+            say!(
+                lang,
+                "No leader has listed this hold. Read it again.",
+                "主节点未列出此笔圈存，请重新读取。"
+            ),
+        ),
+    };
+    html! { p #deadline class={ "notice " (tone.class()) } { strong { (when) } " " (why) } }
+}
+
+/// Whether it is booked, and what has become of it. A hold books nothing: its POSTs do.
 fn standing(lang: Lang, stored: &v1::StoredEntry) -> Markup {
     let fate = stored.fate.as_ref().map(|fate| match fate.state() {
-        State::Open => lang.t("Open", "圈存中"),
+        State::Open => lang.t("Open hold", "圈存中"),
         State::Posted => lang.t("Posted", "已入账"),
         State::Voided if fate.timed_out => lang.t("Timed out", "已超时解圈"),
         State::Voided => lang.t("Voided", "已解圈"),
         State::Expired => lang.t("Expired", "已过期"),
         State::Ended | State::Unspecified => lang.t("Ended", "已结束"),
     });
+    let is_hold = stored.entry.as_ref().is_some_and(|entry| entry.kind() == v1::entry::Kind::Hold);
     html! {
         @if stored.refused.is_some() { (badge(Tone::Bad, lang.t("Refused", "已拒绝"))) }
-        @else { (badge(Tone::Good, lang.t("Booked", "已记账"))) }
+        @else if !is_hold { (badge(Tone::Good, lang.t("Booked", "已记账"))) }
         @if let Some(fate) = fate { " " (badge(Tone::Plain, fate)) }
         @if stored.fate.as_ref().is_some_and(v1::Fate::partly_posted) { " " (badge(Tone::Warn, lang.t("Posted in part", "已部分入账"))) }
         @if let Some(undone) = &stored.undone {
@@ -195,7 +249,7 @@ fn folded(lang: Lang, stored: &v1::StoredEntry, entry: &v1::Entry) -> Markup {
     }
 }
 
-fn trail(lang: Lang, Voucher { journal, stored, trail, searched }: &Voucher) -> Markup {
+fn trail(lang: Lang, Voucher { journal, stored, trail, searched, .. }: &Voucher) -> Markup {
     html! {
         section #trail.card data-region {
             h2 { (lang.t("Trail", "关联分录")) }
