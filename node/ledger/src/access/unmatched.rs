@@ -1,10 +1,10 @@
 //! Finds the names in an access table that match nothing, and decides which of them refuse the table. Pure.
 //!
-//! A journal is granted before it is created, and a certificate may be denied long after its grant was removed. So an unmatched name is only
-//! a warning, unless there is evidence of a mistake that concerns a production journal.
+//! A journal is granted before it is created, so its unmatched name is only a warning, unless there is evidence of a mistake that concerns a
+//! production journal. A denial that denies nobody leaves a key working, so it is refused unless it is evidently about other journals.
 //!
 //! Invariants: nothing is refused without a production journal; no name of the table in force is refused; no denial is refused that a grant
-//! of either table matches.
+//! of either table matches, unless only a pattern does so and it looks like another holder.
 
 use std::collections::BTreeSet;
 
@@ -87,9 +87,12 @@ pub fn find(toml: &str, table: &Table, in_force: &Table, inventory: Option<&Inve
     for (at, denied) in table.denied.iter().enumerate() {
         let place = format!("denied[{at}]");
         found.extend(match denied.who.parse::<Who>() {
-            Ok(Who::Node(id)) => inventory
-                .is_some_and(|inventory| !inventory.nodes.contains(&id))
-                .then(|| warning(&place, &denied.who, "is no node of the topology", None)),
+            Ok(Who::Node(id)) => {
+                inventory.is_some_and(|inventory| !inventory.nodes.contains(&id)).then(|| Unmatched {
+                    endangers: review.endangered_by_denial(&denied.who, &[]),
+                    ..warning(&place, &denied.who, "is no node of the topology", None)
+                })
+            }
             _ => review.check_denial(&place, &denied.who),
         });
     }
@@ -170,27 +173,37 @@ impl Review<'_> {
         Some(Unmatched { endangers, ..warning(place, &name, "matches no journal", likely) })
     }
 
+    /// The production journal that stays open to a key if a new denial misses it. `meant` has the grants of the likely holders. Without
+    /// any, it may be about every journal.
+    fn endangered_by_denial(&self, name: &str, meant: &[&Grant]) -> Option<String> {
+        let is_new = self.in_force.denied.iter().all(|old| old.who != name);
+        self.production_journal(|journal| {
+            let concerns = |grant: &&Grant| {
+                covers(grant, journal) || grant.roles.iter().any(|role| !role.has_journals())
+            };
+            is_new && (meant.is_empty() || meant.iter().any(concerns))
+        })
+    }
+
     fn check_denial(&self, place: &str, name: &str) -> Option<Unmatched> {
         let grants = &self.table.grants;
-        let look_alikes: Vec<&Grant> = grants
+        let mut meant: Vec<&Grant> = grants
             .iter()
-            .filter(|grant| !grant.who.matches(name) && distance_to(grant, name) == Some(0))
+            .filter(|grant| !grant.who.matches(name) && distance_to(grant, name).is_some())
             .collect();
+        let mut fault = "matches nobody who has a grant";
         if grants.iter().chain(&self.in_force.grants).any(|grant| grant.who.matches(name)) {
             // A wide pattern such as `svc/*` matches mistyped names, too.
-            let likely = written(&look_alikes.first()?.who);
-            return Some(warning(place, name, "looks like a name that it does not deny", Some(likely)));
+            meant.retain(|grant| distance_to(grant, name) == Some(0));
+            if meant.is_empty() {
+                return None;
+            }
+            fault = "looks like a name that it does not deny";
         }
-        // Only a look-alike is refused: a name that differs by a letter or digit may be that of a former holder.
-        let is_new = self.in_force.denied.iter().all(|old| old.who != name);
-        let endangers = self.production_journal(|journal| {
-            is_new
-                && look_alikes.iter().any(|grant| {
-                    covers(grant, journal) || grant.roles.iter().any(|role| !role.has_journals())
-                })
-        });
-        let likely = likely_holder(grants.iter(), name);
-        Some(Unmatched { endangers, ..warning(place, name, "matches nobody who has a grant", likely) })
+        let is_named =
+            grants.iter().chain(&self.in_force.grants).any(|it| !it.who.is_beginning && it.who.matches(name));
+        let endangers = self.endangered_by_denial(name, &meant).filter(|_| !is_named);
+        Some(Unmatched { endangers, ..warning(place, name, fault, likely_holder(meant.into_iter(), name)) })
     }
 
     /// Nodes do not know which certificates exist, so a new holder is compared with those that lose their grants. Either may be the wrong one.
@@ -271,13 +284,17 @@ mod tests {
             (denying("svc/bank-l"), refused("svc/bank-1")),
             (denying("human/li_wei"), refused("human/li.wei")),
             (denying("svc/Tester"), warned("svc/tester")),
-            (denying("svc/bank-2"), warned("svc/bank-1")),
-            (denying("human/bank-1"), warned("svc/bank-1")),
-            (denying("svc/retired"), warned("")),
-            ([denying("svc/Bank-1"), grant("svc/*", &["rehearsal"])].concat(), warned("svc/bank-1")),
+            (denying("svc/testre"), warned("svc/tester")),
+            (denying("svc/gatewya-1"), refused("svc/gateway-*")),
+            (denying("svc/bank-2"), refused("svc/bank-1")),
+            (denying("human/bank-1"), refused("svc/bank-1")),
+            (denying("svc/retired"), refused("")),
+            (denying("svc/retired") + "# intended: svc/retired", None),
+            ([denying("svc/Bank-1"), grant("svc/*", &["rehearsal"])].concat(), refused("svc/bank-1")),
+            ([denying("svc/Bank-1"), grant("svc/Bank-1", &["rehearsal"])].concat(), warned("svc/bank-1")),
             ("[[denied]]\nwho = 'svc/bank-1'".to_owned(), None),
             (denying("node/5"), None),
-            (denying("node/6"), warned("")),
+            (denying("node/6"), refused("")),
             (format!("{in_force}{}person = 'human/li.wei'", grant("human/b", &["*"])), None),
             (format!("{in_force}{}person = 'human/liwei'", grant("human/b", &["*"])), warned("human/li.wei")),
         ];
