@@ -159,7 +159,7 @@ impl<'a> Import<'a> {
         let mut books = Books::open(context, journal, order).await?;
         let mut files = self.files.clone();
         if let Some(settings) = books.production() {
-            production::check_order(order, settings)?;
+            production::check_order(order, settings, &books.banks)?;
             files.retain(|file| !complete::is_marker(&file.path, file.bytes, true));
         }
         let mut reader = self.reader(context.host, false).for_production(books.production().is_some());

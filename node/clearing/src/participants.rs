@@ -144,6 +144,11 @@ impl Banks {
             || self.delegates.get(&*bank).is_some_and(|names| names.iter().any(|it| *it == sender))
     }
 
+    /// Whether a name leads to a participant or a delegate, or once did.
+    pub(crate) fn knows_sender(&self, sender: &str) -> bool {
+        self.declared().any(|bank| self.may_have_sent(sender, bank))
+    }
+
     /// Whether a sender may debit a bank, or may have done so: as a delegate or alias that is withdrawn, or before a branch became a
     /// participant of its own.
     pub(crate) fn may_have_sent(&self, sender: &str, bank: &str) -> bool {

@@ -39,9 +39,10 @@ pub enum Doubt {
     UnusualStep,
     IncompleteFile,
     HiddenRows,
+    StaleFormulas,
 }
 
-const NAMES: [(Doubt, &str); 16] = [
+const NAMES: [(Doubt, &str); 17] = [
     (Doubt::SkippedDays, "skipped-days"),
     (Doubt::FutureDate, "future-date"),
     (Doubt::OpenRecovery, "open-recovery"),
@@ -58,6 +59,7 @@ const NAMES: [(Doubt, &str); 16] = [
     (Doubt::UnusualStep, "unusual-step"),
     (Doubt::IncompleteFile, "incomplete-file"),
     (Doubt::HiddenRows, "hidden-rows"),
+    (Doubt::StaleFormulas, "stale-formulas"),
 ];
 
 impl Doubt {

@@ -1,10 +1,11 @@
-//! What a production journal demands of an import: a word on the sender, and a waiver for each doubt about a table.
+//! What a production journal demands of an import: a known sender or `--any-sender`, and a waiver for each doubt about a table.
 //!
 //! Invariants: a waiver is for the very bytes that are booked; an override never reaches a file that merely lies in a folder, because
 //! that may have arrived since the operator looked.
 
 use tercet_iso20022::table::Warning;
 use tercet_proto::canonical::sha256;
+use tercet_proto::text::quote;
 use tercet_proto::v1;
 
 use super::Order;
@@ -12,9 +13,18 @@ use super::files::InputFile;
 use crate::context::Journals;
 use crate::failure::Failure;
 use crate::overrides::{Doubt, Finding, Waiver, waiver};
+use crate::participants::Banks;
 use crate::text::{counted, hex};
 
-pub(super) fn check_order(order: &Order, journal: &v1::Journal) -> Result<(), Failure> {
+pub(super) fn check_order(order: &Order, journal: &v1::Journal, banks: &Banks) -> Result<(), Failure> {
+    // Its true payments would be answered with a rejection, and then be booked by the next import.
+    if let Some(sender) = order.sender.as_deref().filter(|sender| !banks.knows_sender(sender)) {
+        return Err(Failure::input(format!(
+            "--sender: {} is no bank, alias or delegate of the production journal {}; correct it, or declare it with `tercet account`",
+            quote(sender),
+            journal.name
+        )));
+    }
     if order.sender.is_none() && !order.any_sender {
         return Err(Failure::input(format!(
             "{} is a production journal: say whose files these are with --sender ID, or give --any-sender if they may debit any bank",
@@ -32,16 +42,21 @@ pub(super) fn doubts(bytes: &[u8], incomplete: Option<&str>, warnings: &[Warning
         message,
     };
     let mut found = Vec::from_iter(incomplete.map(|why| finding(Doubt::IncompleteFile, why.to_owned())));
-    for warning in warnings {
-        if let Warning::HiddenRows { count, first, .. } = warning {
-            let rows = counted(*count as u64, "row", "rows");
-            found.push(finding(
-                Doubt::HiddenRows,
-                format!("its sheet hides or filters out {rows} with payments, from line {first}"),
-            ));
-        }
-    }
+    found.extend(warnings.iter().filter_map(doubt_in).map(|(doubt, why)| finding(doubt, why)));
     found
+}
+
+/// The doubt that a warning is in a production journal, because other payments may be booked than the sender has meant.
+pub(super) fn doubt_in(warning: &Warning) -> Option<(Doubt, String)> {
+    match warning {
+        Warning::HiddenRows { count, first, .. } => {
+            let rows = counted(*count as u64, "row", "rows");
+            let why = format!("its sheet hides or filters out {rows} with payments, from line {first}");
+            Some((Doubt::HiddenRows, why))
+        }
+        Warning::StaleFormulas => Some((Doubt::StaleFormulas, warning.to_string())),
+        _ => None,
+    }
 }
 
 pub(super) fn is_overridden(order: &Order, file: &InputFile, doubt: Doubt) -> bool {
@@ -79,12 +94,13 @@ mod tests {
     use crate::overrides::Overrides;
 
     #[test]
-    fn a_doubt_is_about_the_bytes_of_an_unmarked_file_or_one_with_hidden_rows() {
+    fn a_doubt_is_about_the_bytes_of_an_unmarked_file_or_a_misleading_workbook() {
         let hidden = Warning::HiddenRows { count: 1, first: 2, sums: Default::default() };
         for (incomplete, warnings, expected) in [
             (None, vec![Warning::NoLineEnd(2)], vec![]),
             (Some("no marker"), vec![], vec![Doubt::IncompleteFile]),
             (None, vec![hidden], vec![Doubt::HiddenRows]),
+            (None, vec![Warning::StaleFormulas], vec![Doubt::StaleFormulas]),
         ] {
             let cut = doubts(b"T1,10", incomplete, &warnings);
             let whole = doubts(b"T1,100", incomplete, &warnings);

@@ -44,8 +44,8 @@ order of the files, and returns after all payments. A refused file does not stop
 Importing the same files again is safe: nothing in them is booked twice, and they get their first answers. A payment with a future date or an
 unknown bank, or a return without its payment, is pending (PDNG): a later import may book it.
 
-A production journal needs --sender or --any-sender, implies --only-complete, and holds back a sheet with hidden rows. There, --init declares
-no bank, and --anyway=incomplete-file or --anyway=hidden-rows books a file that is held back, if it is named as a PATH itself.
+A production journal needs --sender or --any-sender, implies --only-complete, and holds back a sheet with hidden rows or uncalculated formulas.
+There, the sender must be declared, --init declares no bank, and --anyway=DOUBT books a file that is held back, if it is named as a PATH itself.
 
 Exit code 0: everything is booked. 6: something is rejected, pending, held back, unreadable or not handled. 2: nothing is booked, and all faults lie
 in the files; with --check, any fault. 4: an outcome is unknown, and its message has no answer yet: import again.")]
