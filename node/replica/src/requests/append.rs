@@ -183,7 +183,9 @@ async fn append_checked(
     admitted: &Admitted,
 ) -> Local<v1::AppendResponse> {
     let request = &admitted.request;
+    let review = review::Review { replica, group, author, request };
     let checked = async {
+        review.check_mixed_steps().map_err(NoReadPoint::Refused)?;
         seal::check(replica, group, request).await?;
         doubts::check(replica, group, request).await?;
         clearing::with_payment_rules(replica, request, &admitted.prepared).map_err(NoReadPoint::Refused)
@@ -194,7 +196,7 @@ async fn append_checked(
             if clearing::permits_own_timeouts(request) {
                 replica.wake_hold_timers();
             }
-            review::Review { replica, group, author, request }.complete(answer)
+            review.complete(answer)
         }
         Err(NoReadPoint::NotLeader(_)) => Local::NotLeader,
         Err(NoReadPoint::Refused(refusal)) => Local::Refused(refusal),

@@ -10,6 +10,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::settlement::Stage;
 
+use crate::blocking::wait_for;
 use crate::ledger::UnknownName;
 use crate::raft::group::Group;
 use crate::replica::Replica;
@@ -52,13 +53,28 @@ impl Review<'_> {
         }
     }
 
+    /// Looks for a retracted FINAL before the proposal, if the request has other steps: once those are booked, it cannot be refused.
+    pub(super) fn check_mixed_steps(&self) -> Result<(), Refusal> {
+        let mut steps = self.request.entries.iter().filter_map(|entry| match &entry.body {
+            Some(Body::Settlement(body)) => Some((body.session, &body.currency, body.stage)),
+            _ => None,
+        });
+        let first = steps.next();
+        if steps.all(|step| Some(step) == first) {
+            return Ok(());
+        }
+        wait_for(|| self.ensure_not_retracted())
+    }
+
     /// The receipts of a FINAL would say that its session is settled.
     fn ensure_not_retracted(&self) -> Result<(), Refusal> {
         for (at, entry) in self.request.entries.iter().enumerate() {
             let Some(Body::Settlement(body)) = &entry.body else { break };
-            let stages = self.group.state().ledger().settlements(&self.request.journal, body.session)?;
+            let ledger = self.group.state().ledger();
+            let stages = ledger.settlements(&self.request.journal, body.session)?;
             if body.stage() == Stage::Final
                 && stages.iter().any(|it| it.currency == body.currency && it.stage() != Stage::Final)
+                && ledger.locate_key(&self.request.journal, &entry.key)?.is_some()
             {
                 // The first makes a program plan again, and the second makes `tercet settle final` take new keys.
                 let reason = if self.request.conditions.is_empty() {
