@@ -1,15 +1,18 @@
-"""Production journals on five nodes with TLS and the shipped access table. Raw gRPC goes through a follower."""
+"""Production journals on five nodes with TLS and the shipped access table, without approvals. Raw gRPC goes through a follower."""
 
+import io
 import re
 import shutil
+import zipfile
 
+import openpyxl
 import pytest
-from kit import DAY, EXIT_IN_PART, EXIT_INPUT, EXIT_UNKNOWN, NEXT_DAY, ROOT, Client, Cluster, Pki, eventually, is_denied, reason_of, wait_for
+from kit import ALONE, DAY, EXIT_IN_PART, EXIT_INPUT, EXIT_UNKNOWN, NEXT_DAY, ROOT, Client, Cluster, Pki, eventually, is_denied, reason_of, wait_for
 from kit.console import payment
 from kit.production import OPERATOR, REASON, WRITER, A, B, Books, C, account, anyway, note, waiver
 
 ADMIN = "human/sec.wu"
-ACCESS = ROOT / "node/deploy/ansible/example/access.toml"
+ACCESS = (ROOT / "node/deploy/ansible/example/access.toml").read_text() + ALONE
 COVER = f"settle cover 1 --currency CNY --defaulter {A} --share shares.csv --out rtgs"
 PADDED = [f"settle-1-CNY-{end} " for end in ("prepared", "step-1", "step-1-part-1", "step-2", "final-1")] + ["deliver-plan-1 "]
 PREPARED, FINAL = 1, 2
@@ -17,6 +20,22 @@ PREPARED, FINAL = 1, 2
 
 def cutoff(closing, following):
     return {"key": f"cut-{closing}", "kind": "CUTOFF", "business_date": closing, "cutoff": {"closing": closing, "next": following}}
+
+
+def prepared(session):
+    return {"key": f"prepared-{session}", "kind": "SETTLEMENT", "settlement": {"session": session, "currency": "CNY", "stage": "PREPARED"}}
+
+
+def write_uncalculated_workbook(path):
+    """Its amount is a formula for 2.00, which was saved with its former result, 900.00."""
+    book, saved = openpyxl.Workbook(), io.BytesIO()
+    book.active.append(["date", "from", "to", "amount", "currency", "id"])
+    book.active.append([DAY, A, B, "=1+1", "CNY", "F1"])
+    book.calculation.calcMode, book.calculation.calcOnSave = "manual", False
+    book.save(saved)
+    with zipfile.ZipFile(saved) as old, zipfile.ZipFile(path, "w") as new:
+        for name in old.namelist():
+            new.writestr(name, re.sub(rb"<v ?/>|<v></v>", b"<v>900</v>", old.read(name)))
 
 
 def guarded(books, name, currency):
@@ -71,9 +90,8 @@ def payments_meet_the_rules(books):
 
 def irreversible_steps_need_waivers(books):
     books.append(payment("by-hand", "HOUSE", C, 1))
-    prepared = {"key": "own-prepared", "kind": "SETTLEMENT", "settlement": {"session": 1, "currency": "CNY", "stage": "PREPARED"}}
-    waive(books, "settled-by-hand", prepared)
-    assert_booked_once(books, prepared)
+    waive(books, "settled-by-hand", prepared(1))
+    assert_booked_once(books, prepared(1))
 
     waive(books, "skipped-days", cutoff(DAY, "2099-01-05"))
     books.refusal("CONDITION_FAILED", cutoff(DAY, "2099-01-06"))
@@ -90,6 +108,23 @@ def irreversible_steps_need_waivers(books):
     waive(books, "unsettled", seal)
     assert_booked_once(books, seal)
     assert books.waivers() == [{"author": OPERATOR, "reason": REASON}] * 4
+
+
+def steps_in_one_request_are_judged_one_after_the_other(books):
+    books.open().append(payment("owes", A, B, 100_00))
+    books.append(cutoff(DAY, NEXT_DAY))
+    books.date = NEXT_DAY
+    later = books.append(payment("back", B, A, 50_00)).receipts[0].session
+    books.close(later)
+    both = books.request(prepared(1), prepared(later))
+    waive(books, "payee-owes", both)
+    books.send(both)
+
+    first, second = (books.plan(session).finalise for session in (1, later))
+    books.send(first)
+    books.run("settle retract 1 --reference RTGS-1")
+    second.entries.extend(first.entries)
+    assert books.refusal("CONDITION_FAILED", second).metadata["retracted"] == first.entries[0].key
 
 
 def another_journal_only_warns_until_it_is_amended(books):
@@ -117,9 +152,12 @@ def a_mistyped_access_table_is_refused(books):
     books.open()
     for mistake, likely in (
         ('[[denied]]\nwho = "svc/Gateway-1"', "svc/gateway-"),
+        ('[[denied]]\nwho = "svc/gatewya-1"', "svc/gateway-"),
+        ('[[denied]]\nwho = "svc/gw-1"', "# intended:"),
+        ('[[denied]]\nwho = "node/7"', "# intended:"),
         (f'[[grants]]\nwho = "svc/new"\nroles = ["writer"]\njournals = ["{books.name.capitalize()}"]', books.name),
     ):
-        (books.dir / "access.toml").write_text(f"{ACCESS.read_text()}\n{mistake}\n")
+        (books.dir / "access.toml").write_text(f"{ACCESS}\n{mistake}\n")
         said = books.run("access apply access.toml", 3, ADMIN)
         assert "ACCESS_REFUSED" in said and likely in said, said
 
@@ -176,6 +214,17 @@ def a_cut_file_and_a_preview_take_nothing(books):
     books.run("deliver --out real --begin")
     books.run("deliver --out real")
     assert list((books.dir / "real" / B).iterdir()) and books.waivers() == []
+
+
+def a_mistyped_sender_and_old_results_of_formulas_move_nothing(books):
+    write_uncalculated_workbook(books.open().dir / "day.xlsx")
+    books.refuses("import day.xlsx --sender AAAACNBX --answers answers", "no bank, alias or delegate", EXIT_INPUT, who=WRITER)
+    assert not any(books.dir.glob("answers/*.csv"))
+    books.run(f"account delegate AGENCNBJ --participant {A}")
+    line = "import day.xlsx --sender AGENCNBJ"
+    books.refuses(line, "--anyway=stale-formulas", EXIT_IN_PART, who=WRITER)
+    books.run(line + anyway("stale-formulas"))
+    assert books.balance(B) == 900_00 and [one["doubt"] for one in books.waivers()] == ["stale-formulas"]
 
 
 def the_commands_of_journal_check_mend_a_journal(books):
@@ -284,10 +333,12 @@ def prepared_is_only_in_the_city(cluster, settlers):
 
 
 STORIES = [
+    steps_in_one_request_are_judged_one_after_the_other,
     another_journal_only_warns_until_it_is_amended,
     a_mistyped_access_table_is_refused,
     only_a_mistyped_cut_off_needs_an_override,
     a_cut_file_and_a_preview_take_nothing,
+    a_mistyped_sender_and_old_results_of_formulas_move_nothing,
     the_commands_of_journal_check_mend_a_journal,
 ]
 SITUATIONS = [a_cover_comes_before_final, a_retracted_final_is_sent_again, a_payee_is_in_default]
@@ -302,7 +353,8 @@ def trial(dir):
         clients = {who: Client(cluster["b1"].client_port, credentials=credentials[who]) for who in (OPERATOR, WRITER)}
         padded = Books(cluster, clients, "padded").open(production=False)
         padded.append(*map(note, PADDED), who=WRITER)
-        padded.run(f"access apply '{ACCESS}'", who=ADMIN)
+        (padded.dir / "access.toml").write_text(ACCESS)
+        padded.run("access apply access.toml", who=ADMIN)
         wait_for("the table is in force everywhere", lambda: all(is_denied(node, credentials["svc/nobody"]) for node in cluster))
         old_padded_keys_block_nothing(with_debt(padded))
 
