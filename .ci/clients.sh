@@ -160,6 +160,14 @@ combines() {
     done
 }
 
+# reads_by_time NAME...: the suite has checked these clients' reads by time.
+reads_by_time() {
+    local name
+    for name in "$@"; do
+        grep -q '^by time  *[1-9]' "$scratch/$name.suite" || fail "the client for $name has not read by time"
+    done
+}
+
 # blocks_of LANGUAGE WHICH: the code on a client's page, for the ports of serve_dev. WHICH is `first` or `others`.
 blocks_of() {
     awk -v fence='```'"$1" -v which="$2" '$0 == fence { on = 1; count++; next } /^```$/ { on = 0 } on && (count == 1) == (which == "first")' \
@@ -213,6 +221,8 @@ client_recipes() {
     timeout 120 "$python" "$scratch/Recipes.python" | diff "$scratch/Recipes.text" - || fail "the recipes in Python differ from their page"
     timeout 120 "$clients/java/run" -XX:TieredStopAtLevel=1 "$scratch/Recipes.java" | diff "$scratch/Recipes.text" - \
         || fail "the recipes in Java differ from their page"
+    timeout 120 "$python" "$clients/python/tests/recipes_beside_others.py" "$scratch/Recipes.python" "$scratch/Recipes.text" \
+        || fail "a recipe and other callers disturb each other"
     echo "the recipes run"
 }
 
