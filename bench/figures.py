@@ -332,7 +332,9 @@ def costs(script: str, measured: Measurements) -> str:
 
 def headlines(measured: Measurements, header: list[str], rows: list[list[str]]) -> str:
     one, _, many, batches = measured["cluster"]["cases"]
+    switch = {row["what"]: row["seen"] for row in measured["switch"]["rows"]}
     values = {
+        "switch": f"{switch['switch: payments/s']:,.0f}",
         "batches": f"{batches['entries_per_second']:,.0f}",
         "clients": many["clients"],
         "appends": f"{many['appends_per_second']:,.0f}",
@@ -345,6 +347,7 @@ def headlines(measured: Measurements, header: list[str], rows: list[list[str]]) 
 
 def summary(measured: Measurements) -> str:
     rows = [
+        ["a payment switch: hold and post, with TLS, encryption and debit caps", "{switch} payments/s"],
         ["batches", "{batches} entries/s"],
         ["{clients} clients", "{appends} appends/s, p99 {p99} ms"],
         ["one client", "p50 {p50} ms"],
@@ -357,6 +360,7 @@ def summary(measured: Measurements) -> str:
 
 def summary_zh(measured: Measurements) -> str:
     rows = [
+        ["支付转接：圈存后入账，启用 TLS、加密和净借记限额", "每秒 {switch} 笔支付"],
         ["批量追加", "每秒 {batches} 笔分录"],
         ["{clients} 个客户端", "每秒 {appends} 次追加，p99 为 {p99} 毫秒"],
         ["单个客户端", "p50 为 {p50} 毫秒"],
@@ -369,8 +373,13 @@ def summary_zh(measured: Measurements) -> str:
 
 def peers(header: list[str], measured: Measurements) -> str:
     """The medians of the table `stores`, for README."""
+
+    def title(name: str, version: str) -> str:
+        # The etcd that is measured may be an old one from a distribution.
+        return f"{STORES[name]} {'.'.join(version.split('.')[:2])}" if name == "etcd" else STORES[name]
+
     ratios = measured["stores"]["ratios"]
-    return table(header, ([STORES[name], f"{ratio['throughput']:.2f}", f"{ratio['p99']:.2f}"] for name, ratio in ratios.items()))
+    return table(header, ([title(name, ratio["version"]), f"{ratio['throughput']:.2f}", f"{ratio['p99']:.2f}"] for name, ratio in ratios.items()))
 
 
 # What writes each block, and the measurement whose command stands below it.
