@@ -5,6 +5,8 @@ import time
 
 import pytest
 from kit import Cluster, Refused, eventually, postings, run_tercet, wait_for
+from kit.protocol import EXIT_REFUSED
+from kit.relay import FailingRelay
 
 
 def hold(key, seconds, payer="A"):
@@ -14,6 +16,17 @@ def hold(key, seconds, payer="A"):
 def post(receipt):
     link = {"relation": "POSTS", "key": receipt.key, "content_hash": receipt.content_hash}
     return {"key": f"post-{receipt.key}", "kind": "POST", "link": link, "postings": postings("A", "B", 100)}
+
+
+def older_nodes_get_no_time_out(node):
+    """They would book the hold without it. The relay poses as one."""
+    topology = node.client.type("TopologyInfo")(level=4, nodes=[{"name": node.name, "speaks": 4}])
+    permit = {"key": "permit", "kind": "AMENDMENT", "amendment": {"own_hold_timeouts": True, "hold_timeout_seconds": 1}}
+    with FailingRelay(node, "GetRange", topology=topology.SerializeToString()) as relay:
+        for entry in (hold("dropped", 1), permit):
+            line = json.dumps({"business_date": "2026-01-05", **entry})
+            done = run_tercet("append", "--file", "-", "--journal", "j", "--endpoint", relay.endpoint, stdin=line, code=EXIT_REFUSED)
+            assert "LEVEL_REFUSED" in done.stderr
 
 
 def trial(dir):
@@ -45,6 +58,8 @@ def trial(dir):
         assert refusal(hold("long", 3600)).reason == "KIND_INVALID"
         run("journal", "amend", "--own-hold-timeouts", "--hold-timeout", "1s")
         assert "done before" in run("journal", "amend", "--own-hold-timeouts")
+        if not cluster.pki:
+            older_nodes_get_no_time_out(cluster["b1"])
 
         began = time.monotonic()
         long, short, _ = append(hold("long", 3600), hold("short", 3), hold("unpaid", 1, payer="C"))

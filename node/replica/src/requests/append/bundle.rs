@@ -75,7 +75,9 @@ async fn append_together<W: ForwardBundle>(
     requests: &mut [Admitted],
     unbundled_term: &mut u64,
 ) -> Vec<StreamAnswer> {
-    let count = take_geo_shares(replica, group, requests);
+    // An older leader would book such a hold without its time-out. Alone, it is refused for the level.
+    let understood = requests.iter().take_while(|one| !one.awaits_level).count();
+    let count = take_geo_shares(replica, group, &mut requests[..understood]);
     let requests = &mut requests[..count];
     let Leadership { term, leader, .. } = *group.leadership().borrow();
     let leader = leader.filter(|leader| group.leader() == Some(*leader));
