@@ -382,6 +382,8 @@ mod tests {
             "journal create j --currency CNY --business-date 2026-01-05 --declared-accounts --sessions --roll-late",
             "account declare AB --journal j --participant ABCDCNBJ --role position --currency CNY --floor=-1000.00",
             "account limit AB --journal j --currency CNY --floor 0",
+            "account limit AB --journal j --currency CNY --cap 1,000.00",
+            "pay AB CD 1,250.00 CNY --journal j --key ord-1 --class geo --json",
             "account freeze AB --journal j --debits",
             "account open AB --journal j",
             "account close AB --journal j --json",

@@ -114,7 +114,8 @@ def second_default(node: Any, dir: Path) -> None:
     central.can_pay = {"A": 0, "B": 25}
     send()
     j.refused("nothing to pay in", *cover, "C")
-    j.refused("nothing is missing", *cover, "A", "--paid", "1.00")
+    for paid in ("1.00", "A=1,000.00"):
+        j.refused("nothing is missing", *cover, "A", "--paid", paid)
     assert "line 3" in j.tercet("settle", "cover", 1, "--defaulter", "A", "--share", "wrong.csv", code=2)[1]
     assert dry(j, *cover, "A") == ""
     j.tercet(*cover, "A")
@@ -129,7 +130,9 @@ def second_default(node: Any, dir: Path) -> None:
     assert dict(central.cash) == {HOUSE: 0, "A": 0, "B": -25, "C": -70, "FUNDCNBJ": -10, "<=D>": 105}, central.cash
 
     repay = ["settle", "repay", 1, *folders, "--defaulter"]
-    j.refused("owes only 1.00", *repay, "A", "--amount", "1.01", "--reference", "L1")
+    for amount in ("1.01", "1,000.00"):
+        j.refused("owes only 1.00", *repay, "A", "--amount", amount, "--reference", "L1")
+    assert "ambiguous" in j.tercet(*repay, "A", "--amount", "1,000", "--reference", "L1", code=2)[1]
     assert "0.25 CNY of its part goes to those who covered for it" in dry(j, *repay, "A", "--amount", "1.00", "--reference", "L1")
     for bank, amount, reference in (("B", 25, "L1"), ("A", 100, "L2")):
         central.pay_late(bank, amount)

@@ -1,4 +1,4 @@
-"""The command line's habits: flags before the subcommand, TERCET_JOURNAL, contexts, a line while retrying, and the debug log."""
+"""The command line's habits: `pay`, common slips, flags before the subcommand, TERCET_JOURNAL, contexts, retries, and the debug log."""
 
 import json
 import os
@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import DAY, TERCET, Cluster, postings, wait_for
+from kit import DAY, NEXT_DAY, TERCET, Cluster, postings, wait_for
+from kit.relay import FailingRelay
 
 
 def payment(key):
@@ -31,6 +32,76 @@ class Shell:
 
     def keys(self, line, **env):
         return [json.loads(entry)["entry"]["key"] for entry in self(line, **env).stdout.splitlines()]
+
+
+class Journal:
+    """That user at work on one journal."""
+
+    def __init__(self, shell, endpoint, name):
+        self.shell, self.env = shell, {"TERCET_ENDPOINT": endpoint, "TERCET_JOURNAL": name}
+
+    def __call__(self, line, code=0):
+        return self.shell(line, code, **self.env)
+
+    def balances(self):
+        return {row["account"]: int(row["balance"]) for row in map(json.loads, self("balance --json").stdout.splitlines())}
+
+
+def paying(j, node):
+    """In a production journal, a payment is booked once, whatever happens between its repetitions."""
+    j(f"journal create --production --currency CNY --business-date {DAY}")
+    for bank in ("BANK-A", "BANK-B"):
+        assert "from -2,000.00" in j(f"account declare {bank} --role position --participant {bank} --currency CNY --cap 2,000.00").stdout
+    pay = "pay BANK-A BANK-B 1,250.50 CNY --key k1"
+    done = j(pay)
+    assert (done.stdout, done.stderr) == (f"k1: 1,250.50 CNY from BANK-A to BANK-B is booked on {DAY} by seq 4 of live\n", "")
+    for line, code, why in [
+        ("BANK-A BANK-B 12.50 CNY --key k1", 3, "seq 4: 1,250.50 CNY from BANK-A to BANK-B"),
+        ("BANK-A BANK-B 750 CNY --key k2", 3, "by 0.50 CNY; wait for incoming funds, or change the cap with `tercet account limit"),
+        ("BANK-A BANK-B 750 CNY --key k2", 3, "--cap AMOUNT"),
+        ("BANK-A bank_b 1 CNY --key k2", 3, '"BANK-B" exists'),
+        ("BANK-B BANK-A 1,250 CNY --key k2", 2, "write 1,250.00 or 1.25"),
+        ("BANK-B BANK-A 1 RMB --key k2", 2, "code is CNY"),
+    ]:
+        assert why in j(f"pay {line}", code).stderr, line
+
+    j(f"day cut --closing {DAY} --next {NEXT_DAY}")
+    assert j(pay).stdout == done.stdout.replace("\n", " (it was done before)\n")
+    receipt = json.loads(j(f"{pay} --class geo --json").stdout)
+    assert (receipt["seq"], receipt["replayed"], receipt["attestation"]["durabilityClass"]) == ("4", True, "GEO"), receipt
+    error = json.loads(j(f"{pay} --business-date {NEXT_DAY} --json", 3).stderr)["error"]
+    assert (error["reason"], error["metadata"]["seq"]) == ("KEY_CONFLICT", "4"), error
+    # Neither failure may suggest another key.
+    for method, line in (("GetEntry", pay), ("Append", "pay BANK-A BANK-B 0.50 CNY --key k2")):
+        with FailingRelay(node, method, names_leader=False) as relay:
+            assert "with the same key" in j(f"{line} --endpoint {relay.endpoint}", 4).stderr
+        j(line)
+    assert j.balances() == {"BANK-A": -1251_00, "BANK-B": 1251_00}
+    j("reverse --key k1")
+    assert "is not paid again" in j(pay).stderr and j.balances() == {"BANK-A": -50, "BANK-B": 50}
+
+
+def slips(j):
+    """In a journal without rules, a likely slip is named, and keeps its exit code."""
+    create = f"journal create --business-date {DAY} --currency"
+    assert "the code is CNY" in j(f"{create} RMB", 3).stderr
+    j(f"{create} CNY,JPY")
+    assert "the code is TWD" in j("journal amend --add-currency NTD", 2).stderr
+    assert "payments in TWD will not match" in j("journal amend --add-currency NTD:2").stderr
+    assert 'opened the account "AB"' in j("pay AB CD 1,250 JPY --key k1").stderr
+    assert '"cd"; "CD" exists' in j("pay AB cd 1 JPY --key k2").stderr
+    assert j.balances() == {"AB": -1251, "CD": 1250, "cd": 1}
+    j(f"day cut --closing {DAY} --next {NEXT_DAY}")
+    assert "done before" in j("pay AB CD 1250 JPY --key k1").stdout
+    assert 'no account "ab" in free; "AB" exists' in j("balance ab").stderr
+    assert "code is CNY" in j("statement AB --currency RMB", 3).stderr
+
+    assert "--cap 1,000.00" in j("account declare EF --currency CNY --floor 1000.00").stderr
+    assert "nothing has been posted" in j("balance EF").stderr
+    done = j("account limit EF --currency CNY --floor=-1,000.00 --ceiling 2,000.00")
+    assert "from -1,000.00 to 2,000.00" in done.stdout and not done.stderr, done
+    assert "from -5.00 to 2,000.00" in j("account limit EF --currency CNY --cap 5").stdout
+    assert "tercet pay FROM TO" in j("transfer AB CD 10", 2).stderr
 
 
 def journals(tercet, at):
@@ -63,21 +134,27 @@ def contexts(tercet, at, dead):
 def retries(tercet, dead):
     """Only a terminal is told that a command is still trying."""
     line = f"journal list --endpoint {dead} --timeout 3s"
-    assert "retrying" not in tercet(line, code=1).stderr
+    told = tercet(line, code=1).stderr
+    assert "retrying" not in told and "`tercet dev`" in told, told
     screen, terminal = pty.openpty()
     tercet(line, code=1, stderr=terminal)
     shown = os.read(screen, 65536).decode()
-    assert "retrying" in shown, shown
+    first = shown.splitlines()[0]
+    assert "retrying" in first and "`tercet dev`" in first, shown
 
 
 @pytest.mark.patient
+@pytest.mark.covers("pay")
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False, tls=False) as cluster:
         cluster.start(env={"TERCET_LOG": "tercet_node=debug"})
-        cluster["c1"].kill()
-        cluster.leader()
+        cluster.raised()
         tercet = Shell(dir / "home")
         at, dead = (cluster[name].endpoint for name in ("a1", "c1"))
+        paying(Journal(tercet, at, "live"), cluster.leader())
+        slips(Journal(tercet, at, "free"))
+        cluster["c1"].kill()
+        cluster.leader()
         journals(tercet, at)
         contexts(tercet, at, dead)
         retries(tercet, dead)

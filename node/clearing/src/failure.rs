@@ -1,10 +1,13 @@
 //! Why a step of clearing has failed.
 
 use std::fmt;
+use std::net::SocketAddr;
 
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
+
+use crate::typed::currency_hint;
 
 /// What a failure means for the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +84,8 @@ impl From<ClientError> for Failure {
                 // What a client without TLS hears from a node that speaks it.
                 let advice = if message.contains("h2 protocol error") {
                     "if the nodes speak TLS, --certs or TERCET_CERTS name this client's certificates"
+                } else if closed_local_port(message).is_some() {
+                    "`tercet dev` starts a cluster on this machine, and --endpoint, TERCET_ENDPOINT or a context name other nodes to ask"
                 } else {
                     "--endpoint, TERCET_ENDPOINT or a context name the nodes to ask"
                 };
@@ -89,6 +94,14 @@ impl From<ClientError> for Failure {
             ClientError::Unexpected { .. } => Self::failed(error.to_string()),
         }
     }
+}
+
+/// The address on this machine at which nothing listens, if that is why an attempt of the client has failed.
+pub fn closed_local_port(why: &str) -> Option<&str> {
+    let (before, _) = why.split_once(": cannot connect: Connection refused")?;
+    let address = before.rsplit(['/', ' ']).next()?;
+    let is_loopback = address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
+    (is_loopback || address.starts_with("localhost:")).then_some(address)
 }
 
 /// What to do at the command line, for reasons whose messages do not say so.
@@ -106,6 +119,14 @@ fn advice_for(refusal: &Refusal) -> Option<&'static str> {
 /// `REASON: field: message (seq 7, key x)`
 pub fn describe_refusal(refusal: &Refusal) -> String {
     let mut text = format!("{}: {refusal}", refusal.reason.as_str());
+    if refusal.reason == Reason::CurrencyUnknown {
+        // Such a message begins with the code. Its advice to add the currency would be wrong for a nickname.
+        let hint = currency_hint(refusal.message.split(' ').next().unwrap_or_default().trim_matches('"'));
+        if !hint.is_empty() {
+            text.truncate(text.find("; ").unwrap_or(text.len()));
+            text.push_str(&hint);
+        }
+    }
     if !refusal.metadata.is_empty() && !refusal.metadata.contains_key("doubt") {
         let facts: Vec<String> =
             refusal.metadata.iter().map(|(key, value)| format!("{key} {value}")).collect();

@@ -36,7 +36,11 @@ pub mod schedule;
 pub mod settle;
 #[doc(hidden)]
 pub mod text;
+#[doc(hidden)]
+pub mod typed;
 
 pub use context::{Context, Host, Journals, Progress, Reply, Work};
+#[doc(hidden)]
+pub use failure::closed_local_port;
 pub use failure::{Failure, FailureKind, describe_refusal};
 pub use tercet_ledger::records;

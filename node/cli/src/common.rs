@@ -21,6 +21,7 @@ pub mod offload_args;
 pub(crate) mod once;
 pub mod output;
 pub(crate) mod replicas;
+pub(crate) mod retries;
 pub mod sample;
 pub(crate) mod scratch;
 pub(crate) mod shell;

@@ -8,6 +8,8 @@ pub(crate) mod export;
 pub(crate) mod find;
 pub(crate) mod hold;
 pub mod journal;
+mod likely;
+pub(crate) mod pay;
 pub(crate) mod read;
 pub mod reverse;
 mod safe;

@@ -3,7 +3,7 @@
 //!
 //! | folder | verbs |
 //! |---|---|
-//! | `journals` | journal, append, read, tail, entry, find, balance, account, hold, reverse, export |
+//! | `journals` | journal, pay, append, read, tail, entry, find, balance, account, hold, reverse, export |
 //! | `clearing` | import, deliver, calendar, session, day, positions, settle, statement, reconcile, prove, pack |
 //! | `cluster` | health, status, console, topology, member, level, policy, transfer, switchover, evacuate, verify |
 //! | `recovery` | recovery, drill, takeover, certificate, rejoin, failback, salvage, epoch |
@@ -30,13 +30,15 @@ use clearing::{calendar, day, deliver, import, pack, prove, reconcile, statement
 pub use clearing::{positions, settle};
 #[doc(hidden)]
 pub use cluster::health::UNKNOWN as HEALTH_UNKNOWN;
+#[doc(hidden)]
+pub use cluster::topology::zone_and_site_losses;
 pub use cluster::{console, status, verify};
 use cluster::{health, level, member, policy, switchover, topology, transfer};
 #[doc(hidden)]
 pub use common::connect::parse_timeout;
 pub use common::{exit, offload_args, output, sample};
 use exit::Failure;
-use journals::{account, append, entry, export, find, hold, read};
+use journals::{account, append, entry, export, find, hold, pay, read};
 pub use journals::{balance, journal, reverse};
 use recovery::{certificate, drill, epoch, failback, guide, rejoin, salvage, takeover};
 pub use security::keys;
@@ -61,6 +63,9 @@ pub enum Verb {
     /// Makes, amends and shows journals
     #[command(subcommand)]
     Journal(journal::JournalCommand),
+    /// Books one payment from one account to another
+    #[doc(hidden)]
+    Pay(pay::PayArgs),
     /// Appends entries from NDJSON
     Append(append::AppendArgs),
     /// Books the payments of ISO 20022, CSV and xlsx files, and answers them
@@ -173,7 +178,7 @@ pub enum Verb {
     Restore(restore::RestoreCommand),
     /// Shows what is in a node's data directory, offline and read-only
     Inspect(inspect::InspectArgs),
-    /// Carries a stopped cluster of commit 0160162 over to today's format, offline
+    /// Converts a stopped cluster from before release 0.1.0 to today's format, offline
     Migrate(migrate::MigrateArgs),
 }
 
@@ -198,6 +203,7 @@ async fn dispatch(verb: Verb) -> Result<(), Failure> {
         Verb::Status(args) => status::status(args).await,
         Verb::Console(args) => Box::pin(console::console(args)).await,
         Verb::Journal(command) => journal::journal(command).await,
+        Verb::Pay(args) => Box::pin(pay::pay(args)).await,
         Verb::Append(args) => append::append(args).await,
         Verb::Import(args) => import::import(args).await,
         Verb::Deliver(args) => Box::pin(deliver::deliver(args)).await,

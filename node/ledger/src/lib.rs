@@ -18,7 +18,8 @@ pub mod doubts;
 pub mod epoch;
 pub mod ledger;
 pub mod level;
-mod likeness;
+#[doc(hidden)]
+pub mod likeness;
 #[doc(hidden)]
 pub mod old_ends;
 #[doc(hidden)]

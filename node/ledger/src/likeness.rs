@@ -3,7 +3,7 @@
 use tercet_proto::text::spelling::plain_form;
 
 /// A name without the differences that people overlook: case, width, outer blanks, the kind of separator, and look-alike letters.
-pub(crate) struct Skeleton(Vec<char>);
+pub struct Skeleton(Vec<char>);
 
 fn fold(character: char) -> char {
     let narrow = match character {
@@ -37,12 +37,12 @@ fn is_within(one: &[char], other: &[char], edits: usize, is_prefix: bool) -> boo
 }
 
 impl Skeleton {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         Self(plain_form(name).to_lowercase().chars().map(fold).collect())
     }
 
     /// The number of typing errors between this and `other`, or a prefix of `other`. 0: they look alike. None: they are too different.
-    pub(crate) fn distance(&self, other: &Self, is_prefix: bool) -> Option<usize> {
+    pub fn distance(&self, other: &Self, is_prefix: bool) -> Option<usize> {
         let most: usize = match self.0.len() {
             0 => return None,
             1..=3 => 0,

@@ -1,8 +1,9 @@
-//! The headings of `tercet --help`, which are the folders of [`tercet_cli`].
+//! The headings of `tercet --help`, which are the folders of [`tercet_cli`], and the tip for a subcommand that is easily mistaken.
 
 use std::fmt::Write as _;
 
 use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Each heading with its subcommands.
 const HEADINGS: [(&str, &[&str]); 8] = [
@@ -10,8 +11,8 @@ const HEADINGS: [(&str, &[&str]); 8] = [
     (
         "Journals",
         &[
-            "journal", "append", "read", "tail", "entry", "find", "balance", "account", "hold", "reverse",
-            "export",
+            "journal", "pay", "append", "read", "tail", "entry", "find", "balance", "account", "hold",
+            "reverse", "export",
         ],
     ),
     (
@@ -72,6 +73,15 @@ pub(super) fn with_headings(command: Command) -> Command {
     command.help_template(template)
 }
 
+/// Points to `pay` if `transfer` was given arguments that it does not take, such as accounts and an amount.
+pub(super) fn with_tip(path: &[String], mut error: clap::Error) -> clap::Error {
+    if path == ["transfer"] && error.kind() == ErrorKind::UnknownArgument {
+        let tip = "`tercet transfer` moves leadership to a node. To move money, use `tercet pay FROM TO 12.50 CNY --key KEY`";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,5 +94,11 @@ mod tests {
         listed.sort_unstable();
         known.sort_unstable();
         assert_eq!(listed, known);
+    }
+
+    #[test]
+    fn the_overview_names_no_commit() {
+        let help = crate::ctl::command().render_long_help().to_string();
+        assert!(help.contains("migrate") && !help.contains("commit"), "{help}");
     }
 }

@@ -11,6 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use tercet_cli::exit::Failure;
 
 use super::contexts::{self, Chosen, Environment};
+use super::help::with_tip;
 
 /// The flags that may stand before the subcommand, each with its value's name and its help there.
 const LEADING: [(&str, &str, &str); 5] = [
@@ -145,7 +146,8 @@ impl Line {
     /// Parses the line as it stands.
     pub(super) fn matches(&self, root: &mut Command) -> Result<ArgMatches, clap::Error> {
         let words = [self.program.clone()].into_iter().chain(self.path.iter().map(OsString::from));
-        let matches = root.try_get_matches_from_mut(words.chain(self.rest.iter().cloned()))?;
+        let matches = root.try_get_matches_from_mut(words.chain(self.rest.iter().cloned()));
+        let matches = matches.map_err(|error| with_tip(&self.path, error))?;
         match LEADING.iter().find(|(name, ..)| matches.contains_id(name)) {
             Some((name, ..)) => Err(root
                 .error(ErrorKind::ArgumentConflict, format!("--{name} has to follow the subcommand here"))),

@@ -23,7 +23,7 @@ use super::record::Record;
 use super::sent::Sent;
 use crate::amounts::digits_of;
 use crate::failure::{Failure, FailureKind};
-use tercet_proto::money::parse_amount;
+use crate::typed;
 
 /// A step of a session in a currency.
 pub(super) struct Task<'a> {
@@ -57,7 +57,7 @@ impl<'a> Task<'a> {
 
     /// An amount that the operator has typed.
     pub(super) fn amount(&self, flag: &str, text: &str) -> Result<i64, Failure> {
-        parse_amount(text, digits_of(&self.books.journal, self.currency))
+        typed::amount(text, digits_of(&self.books.journal, self.currency))
             .map_err(|error| Failure::input(format!("{flag}: {} {error}", tercet_proto::text::quote(text))))
     }
 

@@ -38,7 +38,7 @@ use self::item::{Claim, Item, References, Source, shifted};
 use self::names::Names;
 use self::source::Parsed;
 use crate::clearing::table_args::TableArgs;
-use crate::common::books::minor_units;
+use crate::common::books::{digits_of_typed, minor_units};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{check_period, progress, warn_of_unread_holds};
@@ -116,8 +116,9 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     let currencies: Vec<CurrencySpec> = journal.currencies.iter().filter_map(currency_of).collect();
-    if args.currency.is_some_and(|code| currencies.iter().all(|known| known.code != code)) {
-        return Err(Failure::input("--currency names no currency of the journal"));
+    if let Some(code) = args.currency {
+        digits_of_typed(&journal, &String::from_utf8_lossy(&code))
+            .map_err(|failure| failure.while_doing("--currency"))?;
     }
     let names = names(&client, &journal, &args).await?;
     let mut source = parsed.source(&names, &currencies).map_err(in_file)?;

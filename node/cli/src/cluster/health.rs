@@ -20,6 +20,7 @@ use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{print, printable, warn};
+use crate::common::retries::telling_of_retries;
 use crate::common::views::{self, NodeView};
 
 /// The variant of [`Exit`] that has the number of "unknown".
@@ -99,8 +100,8 @@ async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
     let (endpoints, options) = args.endpoint.endpoints_and_options()?;
     let (client, deadline) = (args.endpoint.connect()?, options.deadline);
     // All at once, so that an endpoint in a dead zone costs no time.
-    let only: Vec<Client> =
-        endpoints.iter().map(|one| client.only(one, deadline)).collect::<Result<_, _>>()?;
+    let only = endpoints.iter().map(|one| client.only(one, deadline).map(telling_of_retries));
+    let only: Vec<Client> = only.collect::<Result<_, _>>()?;
     let topology = match select_ok(only.iter().map(|one| Box::pin(one.topology()))).await {
         Ok((topology, _)) => topology,
         Err(error) => return Ok(Report::unanswered(error)),

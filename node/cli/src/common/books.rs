@@ -3,10 +3,12 @@
 use clap::Args;
 pub(crate) use tercet_clearing::amounts::digits_of;
 pub(crate) use tercet_clearing::once::{ensure_all_speak, ensure_no_old_node};
+use tercet_clearing::typed::currency_hint;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
-use tercet_proto::v1::Consistency;
+use tercet_proto::text::quote;
 use tercet_proto::v1::get_entry_request::By;
+use tercet_proto::v1::{self, Consistency};
 pub(crate) use tercet_recovery::control::open_late_session;
 
 use crate::common::exit::Failure;
@@ -41,6 +43,19 @@ impl EntryName {
 /// The cluster sent something else.
 pub fn minor_units(text: &str) -> Result<i128, Failure> {
     Ok(tercet_clearing::amounts::minor_units(text)?)
+}
+
+/// The minor-unit digits of a currency that was named on the command line.
+///
+/// # Errors
+/// Exit code 2: the journal lacks it.
+pub(crate) fn digits_of_typed(journal: &v1::Journal, code: &str) -> Result<u32, Failure> {
+    let known: Vec<&str> = journal.currencies.iter().map(|currency| currency.code.as_str()).collect();
+    if known.contains(&code) {
+        return Ok(digits_of(journal, code));
+    }
+    let (known, hint) = (known.join(", "), currency_hint(code));
+    Err(Failure::input(format!("{}: the journal's currencies are {known}{hint}", quote(code))))
 }
 
 /// The consistency for a request of these verbs.

@@ -3,10 +3,8 @@
 //! Invariant: a question to one node is never answered by another one: its client neither follows the leader nor tries other
 //! endpoints.
 
-use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use tercet_base::duration;
@@ -15,7 +13,7 @@ use tercet_proto::tls::Certs;
 use tercet_proto::v1;
 
 use crate::common::exit::Failure;
-use crate::common::output::{printable, warn};
+use crate::common::retries::{DEFAULT_ENDPOINT, telling_of_retries};
 use tercet_replica::epoch::Standing;
 
 /// Where the cluster is, for every verb that talks to one.
@@ -27,7 +25,7 @@ pub(crate) struct EndpointArgs {
         env = "TERCET_ENDPOINT",
         value_name = "HOST:PORT",
         value_delimiter = ',',
-        default_value = "127.0.0.1:7201"
+        default_value = DEFAULT_ENDPOINT
     )]
     endpoints: Vec<String>,
     /// The directory with this client's certificates; with them only TLS is spoken
@@ -46,20 +44,6 @@ pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = duration::parse_or_seconds(text).map_err(|error| error.to_string())?;
     let allowed = Duration::from_millis(1)..=Duration::from_secs(3_600);
     if allowed.contains(&timeout) { Ok(timeout) } else { Err("expected 1ms to 1h".to_owned()) }
-}
-
-/// Tells whoever waits at a terminal why: after a second of failures, and then every five seconds.
-fn tell_of_retry(failing: Duration, left: Duration, why: &str) {
-    static TOLD: Mutex<Option<Instant>> = Mutex::new(None);
-    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
-    if failing >= Duration::from_secs(1) && told.is_none_or(|at| at.elapsed() >= Duration::from_secs(5)) {
-        *told = Some(Instant::now());
-        warn(&format!("retrying for up to {} s more: {}", left.as_secs() + 1, printable(why)));
-    }
-}
-
-fn telling_of_retries(client: Client) -> Client {
-    if std::io::stderr().is_terminal() { client.on_retry(tell_of_retry) } else { client }
 }
 
 impl EndpointArgs {

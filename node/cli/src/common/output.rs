@@ -81,6 +81,11 @@ pub fn report_as_json() {
     IS_JSON.store(true, Ordering::Relaxed);
 }
 
+/// Whether warnings and the failure are JSON.
+pub(crate) fn reports_as_json() -> bool {
+    IS_JSON.load(Ordering::Relaxed)
+}
+
 /// Writes a warning to standard error.
 pub(crate) fn warn(message: &str) {
     if IS_JSON.load(Ordering::Relaxed) {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the account's declaration, or its last change, is not appended again: it is answered with its first receipt.
 
+mod limits;
 mod report;
 mod reserving;
 mod show;
@@ -19,15 +20,15 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AccountRule, Consistency};
 
+use self::limits::Limits;
 use self::report::{report, warn_of_default_floors};
 pub(super) use self::show::currencies_without_floor;
 use self::show::{list, show};
-use crate::common::books::{digits_of, ensure_level};
+use crate::common::books::ensure_level;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::once::{self, append, is_key_used};
 use crate::common::output::{printable, warn, warn_if_odd};
-use crate::money::parse_amount;
 use tercet_clearing::records::{Tie, fee_marking};
 use tercet_ledger::level::PAYMENT_RULES;
 use tercet_replica::data_dir::hex;
@@ -116,25 +117,11 @@ enum RoleArg {
     Internal,
 }
 
-/// Limits in one currency.
-#[derive(Debug, Args)]
-struct Limits {
-    /// The currency of the limits
-    #[arg(long, value_name = "CODE")]
-    currency: Option<String>,
-    /// The lowest balance (credits - debits), as a decimal: -1000.00 is a debit cap, 0 a prefunded account
-    #[arg(long, value_name = "AMOUNT", allow_hyphen_values = true, requires = "currency")]
-    floor: Option<String>,
-    /// The highest balance
-    #[arg(long, value_name = "AMOUNT", allow_hyphen_values = true, requires = "currency")]
-    ceiling: Option<String>,
-}
-
 /// Arguments of `tercet account declare`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tercet account declare ABCDCNBJ --journal interbank --role position --participant ABCDCNBJ --currency CNY --floor=-1000000.00
+  tercet account declare ABCDCNBJ --journal interbank --role position --participant ABCDCNBJ --currency CNY --cap 1,000,000.00
   tercet account declare deposits --journal interbank
   tercet account declare SWITCH --journal interbank --role position --participant SWITCH --fees
 
@@ -162,7 +149,7 @@ pub(crate) struct DeclareArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tercet account limit ABCDCNBJ --journal interbank --currency CNY --floor=-500000.00
+  tercet account limit ABCDCNBJ --journal interbank --currency CNY --cap 500,000.00
   tercet account limit ABCDCNBJ --journal interbank --currency CNY --no-ceiling
 
 Only what is named changes. If the balance is beyond the new limit already, payments that move it back are booked all the same.")]
@@ -171,8 +158,8 @@ pub(crate) struct LimitArgs {
     which: Which,
     #[command(flatten)]
     limits: Limits,
-    /// Removes the floor. In a production journal, a POSITION account then has the floor 0
-    #[arg(long, conflicts_with = "floor")]
+    /// Removes the floor or debit cap. In a production journal, a POSITION account then has the floor 0
+    #[arg(long, conflicts_with_all = ["floor", "cap"])]
     no_floor: bool,
     /// Removes the ceiling
     #[arg(long, conflicts_with = "ceiling")]
@@ -334,7 +321,7 @@ async fn change(
     rule: AccountRule,
     limits: Option<Limits>,
 ) -> Result<v1::Receipt, Failure> {
-    let limits = limits.map(|limits| limits.parse(journal)).transpose()?.into_iter().collect();
+    let limits = limits.map(|limits| limits.read(journal)).transpose()?.into_iter().collect();
     warn_if_odd(&which.account);
     let entry = entry(journal, which, random_key(), AccountRule { limits, ..rule });
     // Nothing that cannot be read may keep anybody from freezing an account.
@@ -435,12 +422,14 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
     if limits.currency.is_none() {
         return Err(Failure::input("--currency is needed: limits are set for one currency at a time"));
     }
-    if limits.floor.is_none() && limits.ceiling.is_none() && !no_floor && !no_ceiling {
-        return Err(Failure::input("nothing to change: name --floor, --ceiling, --no-floor or --no-ceiling"));
+    if limits.is_empty() && !no_floor && !no_ceiling {
+        return Err(Failure::input(
+            "nothing to change: name --cap, --floor, --ceiling, --no-floor or --no-ceiling",
+        ));
     }
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
-    let wanted = limits.parse(&journal)?;
+    let wanted = limits.read(&journal)?;
     warn_if_odd(&which.account);
     let mut tried = None;
     loop {
@@ -487,27 +476,5 @@ fn entry(journal: &v1::Journal, which: &Which, key: String, rule: AccountRule) -
         business_date: journal.business_date.clone(),
         body: Some(Body::Account(Box::new(AccountRule { account: which.account.clone(), ..rule }))),
         ..v1::Entry::default()
-    }
-}
-
-impl Limits {
-    fn parse(&self, journal: &v1::Journal) -> Result<v1::Limit, Failure> {
-        let code = self.currency.as_deref().unwrap_or_default();
-        if !journal.currencies.iter().any(|currency| currency.code == code) {
-            let known: Vec<&str> = journal.currencies.iter().map(|currency| currency.code.as_str()).collect();
-            let message = format!("--currency {code}: the journal's currencies are {}", known.join(", "));
-            return Err(Failure::input(message));
-        }
-        let digits = digits_of(journal, code);
-        let amount = |name: &str, text: &Option<String>| -> Result<Option<i64>, Failure> {
-            let Some(text) = text else { return Ok(None) };
-            let (sign, plain) = text.strip_prefix('-').map_or((1, text.as_str()), |plain| (-1, plain));
-            // Zero is a limit, but no amount of a posting.
-            let amount = parse_amount(plain, digits);
-            let amount = amount.map_err(|error| Failure::input(format!("--{name} {text}: {error}")))?;
-            Ok(Some(sign * amount))
-        };
-        let (floor, ceiling) = (amount("floor", &self.floor)?, amount("ceiling", &self.ceiling)?);
-        Ok(v1::Limit { currency: code.to_owned(), floor, ceiling })
     }
 }

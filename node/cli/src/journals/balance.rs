@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 
@@ -11,6 +12,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::listing::{print_json, print_table};
 use crate::common::output::{Column, notice, printable, table, warn_if_odd};
+use crate::journals::likely;
 use crate::money::format_amount;
 
 /// Full name of [`v1::Balance`].
@@ -57,11 +59,13 @@ pub(crate) async fn balance(args: BalanceArgs) -> Result<(), Failure> {
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     if let (Some(account), true) = (&args.account, balances.rows.is_empty()) {
-        notice(&format!(
-            "tercet: nothing has been posted to account {:?} of {}",
-            account,
-            printable(&args.journal)
-        ));
+        let (quoted, name) = (quote(account), printable(&args.journal));
+        notice(&if matches!(likely::exists(&client, &args.journal, account).await, Ok(false)) {
+            let hint = likely::hint(&client, &args.journal, account, None).await;
+            format!("tercet: there is no account {quoted} in {name}{hint}")
+        } else {
+            format!("tercet: nothing has been posted to account {quoted} of {name}")
+        });
     }
     print_table(&balances, &balances_table(&balances.rows, &journal)?)
 }

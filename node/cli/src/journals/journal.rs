@@ -2,6 +2,7 @@
 
 mod check;
 mod create;
+mod currencies;
 mod dry_run;
 mod production;
 
@@ -165,7 +166,12 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
     match command {
         JournalCommand::Create(args) => create::create(args).await,
         JournalCommand::Check(args) => check::check(args).await,
-        JournalCommand::Amend(args) => Box::pin(amend(args)).await,
+        JournalCommand::Amend(args) => {
+            let asked = args.currencies.clone();
+            Box::pin(amend(args)).await.map_err(|failure| currencies::explained(failure, &asked))?;
+            currencies::warn_of_nicknames(&asked);
+            Ok(())
+        }
         JournalCommand::List(args) => {
             let client = args.endpoint.connect()?;
             let journals = client.list_journals(Consistency::Linearizable).await?;

@@ -144,7 +144,7 @@ impl RefusedEntry<'_> {
         } else if debits > credits {
             (
                 "debit cap",
-                "wait for incoming funds, or change the cap with `tercet account limit ACCOUNT --currency CODE --floor=-AMOUNT`",
+                "wait for incoming funds, or change the cap with `tercet account limit ACCOUNT --currency CODE --cap AMOUNT`",
             )
         } else {
             (

@@ -23,7 +23,7 @@ pub(super) async fn warn_of_default_floors(client: &Client, journal: &v1::Journa
             let codes = currencies_without_floor(&account.rule.unwrap_or_default(), journal).join(", ");
             if !codes.is_empty() {
                 warn(&format!(
-                    "{name} has no floor in {codes}. In a production journal that means 0, so it can pay only what it has received; `tercet account limit` sets a debit cap"
+                    "{name} has no floor in {codes}. In a production journal that means 0, so it can pay only what it has received; `tercet account limit --cap AMOUNT` sets a debit cap"
                 ));
             }
         }

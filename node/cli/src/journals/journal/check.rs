@@ -159,11 +159,11 @@ impl<'a> Survey<'a> {
             points.extend(currencies_without_floor(rule, journal).into_iter().map(|code| Point {
                 missing: Missing::Floor,
                 message: format!(
-                    "{} has no floor in {code}. With 0 it can pay only what it has received; for a debit cap, give a negative amount instead.",
+                    "{} has no floor in {code}. With the debit cap 0 it can pay only what it has received; to let it owe money, give that amount instead.",
                     quote(&rule.account)
                 ),
                 command: format!(
-                    "tercet account limit --journal={} --currency {code} --floor=0{connection} {}",
+                    "tercet account limit --journal={} --currency {code} --cap 0{connection} {}",
                     journal.name,
                     operand(&rule.account)
                 ),
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn each_point_has_its_command_and_the_amendment_is_last() {
-        let floor = "tercet account limit --journal=j --currency CNY --floor=0 'BANK A'";
+        let floor = "tercet account limit --journal=j --currency CNY --cap 0 'BANK A'";
         let amend = "tercet journal amend --production j";
         let create =
             "tercet journal create --production --currency CNY:2 --business-date 2026-01-05 j-production";

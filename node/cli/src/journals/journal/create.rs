@@ -4,6 +4,7 @@ use clap::{ArgGroup, Args};
 use tercet_ledger::level::PRODUCTION;
 use tercet_proto::v1::{self, AccountsRule, Consistency, DaysRule, DurabilityClass, LateRule};
 
+use super::currencies::{explained, warn_of_nicknames};
 use super::{ClassArg, JournalName, append_amendment, lacks_unique_references, parse_currency, show_one};
 use crate::common::books::{ensure_level, ensure_level_four, ensure_no_old_node};
 use crate::common::connect::EndpointArgs;
@@ -66,7 +67,7 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), Failure> {
     };
     let request = v1::CreateJournalRequest {
         name: args.name.given(),
-        currencies: args.currencies,
+        currencies: args.currencies.clone(),
         default_class: DurabilityClass::from(args.class).into(),
         business_date: args.business_date,
         accounts: accounts.into(),
@@ -84,7 +85,9 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), Failure> {
     if args.unique_references {
         ensure_level_four(&client).await?;
     }
-    let mut journal = client.create_journal(request).await?;
+    let created = client.create_journal(request).await;
+    let mut journal = created.map_err(|error| explained(error.into(), &args.currencies))?;
+    warn_of_nicknames(&args.currencies);
     if args.plain_names && !journal.plain_names {
         let why =
             "the journal exists, but without --plain-names: a node of an older version has ignored that";
