@@ -307,19 +307,80 @@ def age(measured: Measurements) -> str:
     return table(["history", "start after a clean stop", "a follower's peak memory"], rows)
 
 
-def missed_target(row: Any) -> str:
-    if row["at_least"] is not None and row["seen"] < row["at_least"]:
-        return f" (misses the target of at least {row['at_least']:,g})"
-    if row["at_most"] is not None and row["seen"] > row["at_most"]:
-        return f" (misses the target of at most {row['at_most']:,g})"
-    return ""
+def figure(seen: float) -> str:
+    return f"{seen:,.{2 if seen < 100 and seen % 1 else 0}f}"
 
 
-def results(name: str, measured: Measurements) -> str:
-    def figure(seen: float) -> str:
-        return f"{seen:,.{2 if seen < 100 and seen % 1 else 0}f}"
+class Rows:
+    """The figures of a measurement that reports named rows. In a name, `#` stands for a number that depends on the arguments."""
 
-    return table(["measurement", "result"], ([row["what"], figure(row["seen"]) + missed_target(row)] for row in measured[name]["rows"]))
+    def __init__(self, measured: Measurements, name: str) -> None:
+        self.name, self.rows = name, measured[name]["rows"]
+
+    def all(self, what: str) -> list[list[str]]:
+        """For each row of this name, the numbers in its name and then its figure."""
+        pattern = "([0-9,]+)".join(map(re.escape, what.split("#")))
+        found = [[*match.groups(), figure(row["seen"])] for row in self.rows if (match := re.fullmatch(pattern, row["what"]))]
+        if not found:
+            raise Failure(f"{self.name} has no figure for: {what}")
+        return found
+
+    def __getitem__(self, what: str) -> str:
+        return self.all(what)[0][-1]
+
+
+def switch(measured: Measurements) -> str:
+    rows = Rows(measured, "switch")
+    columns = [("payments/s", ""), ("p50 latency, ms", " ms"), ("leader's CPU per payment, us", " us"), ("of that on one core (applying), us", " us")]
+    loads = {"switch": "a HOLD and its POST", "one-entry": "one entry"}
+    lines = [[title, *(rows[f"{load}: {what}"] + unit for what, unit in columns)] for load, title in loads.items()]
+    return table(["a payment is", "payments/s", "p50", "leader's CPU a payment", "of that on one core"], lines) + (
+        f"\n\nThe switch has {rows['throughput, switch / one-entry']} times the throughput of one-entry payments. "
+        f"Its {rows['enquiries']} enquiries took {rows['p50 latency of an enquiry, ms']} ms at the median.\n"
+        f"The {rows['holds left to time out']} holds that were left to time out ended at most {rows['longest delay of a time-out, s']} s late, "
+        f"and {rows['holds that timed out before their POST']} others timed out before their POST."
+    )
+
+
+def security(measured: Measurements) -> str:
+    rows = Rows(measured, "security")
+    lines = [[name, rows[f"throughput, {name} / plain"], rows[f"leader's CPU per payment, {name} / plain"]] for name in ("TLS", "TLS and encryption")]
+    return table(["with", "throughput / plain", "leader's CPU a payment / plain"], lines) + (
+        f"\n\nThe plain cluster takes {rows['plain: payments/s']} payments a second."
+    )
+
+
+def large_day(measured: Measurements) -> str:
+    rows, commands = Rows(measured, "large-day"), ["find", "statement", "import"]
+    moments = ["open day", "after a failover", "after the cut-off", "after the late session"]
+    lines = [[when, *(" / ".join(ms for _, ms in rows.all(f"{when}: {command} at #, ms")) for command in commands)] for when in moments]
+    sizes = " / ".join(size for size, _ in rows.all("open day: find at #, ms"))
+    small, both = (rows[f"a node's peak memory with {days}, MiB"] for days in ("the small day", "both days"))
+    after = rows["a node's peak memory after the look-ups, MiB"]
+    seals = rows.all("seal of # beside # payments/s, s")
+    seal_times = ", and ".join(f"{seconds} s beside {rate} payments a second" for _, rate, seconds in seals)
+    [[holds, spread]] = rows.all("# time-outs: first to last deadline, s")
+    burst = ["longest delay, s", "slowest single payment, s", "elections", "a node's peak memory, MiB"]
+    delay, slowest, elections, memory = (rows[f"# time-outs: {what}"] for what in burst)
+    return table([f"ms in a day of {sizes} payments", *(f"`{command}`" for command in commands)], lines) + (
+        f"\n\n- A node's peak memory is {small} MiB with the small day, {both} MiB with both days, and {after} MiB after the look-ups.\n"
+        f"- Sealing a day of {seals[0][0]} payments takes {seal_times}.\n"
+        f"- If {holds} holds are due within {spread} s, each ends at most {delay} s late. "
+        f"Meanwhile the slowest single payment takes {slowest} s, there are {elections} elections,\n  and a node's peak memory is {memory} MiB."
+    )
+
+
+def overload(measured: Measurements) -> str:
+    rows = Rows(measured, "overload")
+    lines = [
+        ["entries/s", rows["entries/s in overload"]],
+        ["throughput / that of 4 callers with batches of 1,000", rows["the second over the first"]],
+        ["slowest single payment", f"{rows['slowest single payment, s']} s"],
+        ["without a receipt", f"{rows['batches without a receipt']} batches, {rows['single payments without a receipt']} single payments"],
+        ["elections", rows["elections"]],
+        ["a node's peak memory", rows["a node's peak memory, MiB"] + " MiB"],
+    ]
+    return table(["in overload", "result"], lines)
 
 
 def costs(script: str, measured: Measurements) -> str:
@@ -397,7 +458,10 @@ BLOCKS: dict[str, tuple[Callable[[Measurements], str], str | None]] = {
     "stores": (stores, "stores"),
     "growth": (growth, "growth"),
     "age": (age, "age"),
-    **{name: (partial(results, name), name) for name in ("overload", "switch", "security", "large-day")},
+    "overload": (overload, "overload"),
+    "switch": (switch, "switch"),
+    "security": (security, "security"),
+    "large-day": (large_day, "large-day"),
     **{script: (partial(costs, script), script) for script in SCRIPTS},
 }
 
