@@ -208,8 +208,10 @@ async function weaknesses(page) {
     for (const [lang, [cause, label]] of [["en", english], ["zh", chinese]]) {
       await open(page, `${setting.auditor}?lang=${lang}`, "h1", cause);
       await sees(page, `.tile[data-node="${node}"]`, label);
-      const { y, height } = await page.locator(drawn).boundingBox();
-      assert(height > 0 && y + height < page.viewportSize().height, `${step} is drawn at ${y} px`);
+      await page.waitForFunction((selector) => {
+        const box = document.querySelector(selector)?.getBoundingClientRect();
+        return box?.height > 0 && box.bottom < innerHeight;
+      }, drawn);
       await review(page, `${step}-${lang}`);
     }
     await ask("heal");
