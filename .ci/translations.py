@@ -16,7 +16,11 @@ from links import links, tokens
 
 TRANSLATIONS = Path("docs/zh")
 # The originals that are not directly in docs/.
-ORIGINALS = {"README.md": Path("README.md"), "clearing.md": Path("docs/clearing/clearing.md")}
+ORIGINALS = {
+    "README.md": Path("README.md"),
+    "clearing.md": Path("docs/clearing/clearing.md"),
+    "first-payment.md": Path("docs/tutorials/first-payment.md"),
+}
 
 
 def original_of(translation: Path) -> Path:

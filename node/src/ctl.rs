@@ -336,6 +336,7 @@ mod tests {
             include_str!("../../docs/clearing/export.md"),
             include_str!("../../docs/monitoring.md"),
             include_str!("../../docs/disaster-recovery.md"),
+            include_str!("../../docs/salvage.md"),
             include_str!("../../docs/drills.md"),
             include_str!("../../docs/security.md"),
             include_str!("../../docs/encryption.md"),
