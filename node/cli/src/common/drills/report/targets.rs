@@ -9,7 +9,7 @@ use crate::common::drills::plan::{Drill, Lines, Span, Step};
 use crate::common::drills::untested::NotTested;
 use crate::common::output::counted;
 
-const NO_FAULT: &str = "no fault or switchover took place";
+const NO_FAULT: &str = "no fault took place";
 const ABORTED: &str = "the drill was aborted before the target could be judged";
 
 /// Notes in the report which steps did not test the recovery time, and which targets no step has tested.
