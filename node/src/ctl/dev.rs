@@ -21,7 +21,7 @@ use crate::level;
 use tercet_cli::exit::{Exit, Failure};
 use tercet_cli::money::format_count;
 use tercet_cli::output::{notice, print_aside};
-use tercet_cli::{console, sample, status, verify};
+use tercet_cli::{console, sample, status, verify, zone_and_site_losses};
 
 mod cluster;
 mod day;
@@ -44,6 +44,11 @@ Run the same command without --once to keep the cluster running; it then prints 
 Add --console to see the cluster in a browser.
 To send a payment from your own program, follow docs/tutorials/first-payment.md.
 For real money, use `tercet journal create NAME --production`: see docs/clearing/production.md.";
+
+/// Explains the table of losses.
+const UNBOUNDED: &str = "\
+An RPO of 0 means that no acknowledged entry is lost. \"unbounded\" means that the latest ones can be: class city does
+not wait for another site, and class geo does. `tercet status` shows how many entries are at risk at the moment.";
 
 /// Arguments of `tercet dev`.
 #[derive(Debug, Args)]
@@ -123,13 +128,14 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
         notice(&format!("tercet: {line}"));
     }
     let shown = tokio::select! {
-        shown = Box::pin(show(&cluster, pki.as_ref(), is_migrated)) => shown,
+        shown = Box::pin(show(&cluster, &topology, pki.as_ref(), is_migrated)) => shown,
         signal = stop.wait() => Err(Failure::failed(format!("{signal} before everything was shown and verified"))),
         failed = cluster.failed() => Err(storage_failed(failed)),
     };
     let result = match shown {
-        Ok(()) if !args.once => {
-            notice(&how_to_talk(&cluster.endpoints(), pki.as_ref().map(Pki::client_dir).as_deref()));
+        Ok(first_order) if !args.once => {
+            let certs = pki.as_ref().map(Pki::client_dir);
+            notice(&how_to_talk(&cluster.endpoints(), certs.as_deref(), first_order));
             tokio::select! {
                 Err(failure) = serve_console(&cluster, pki.as_ref(), (listen, reserved), reports), if args.console => Err(failure),
                 signal = stop.wait() => {
@@ -139,7 +145,7 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
                 failed = cluster.failed() => Err(storage_failed(failed)),
             }
         }
-        shown => shown,
+        shown => shown.map(drop),
     };
     cluster.stop().await;
     notice("tercet: all nodes stopped");
@@ -183,14 +189,20 @@ fn say_disk(topology: &Topology) {
     }
 }
 
-/// Loads the sample and shows everything, through the endpoints of the cluster.
-async fn show(cluster: &DevCluster, pki: Option<&Pki>, is_migrated: bool) -> Result<(), Failure> {
+/// Loads the sample and shows everything, through the endpoints of the cluster. Returns the seq of the first order.
+async fn show(
+    cluster: &DevCluster,
+    topology: &Topology,
+    pki: Option<&Pki>,
+    is_migrated: bool,
+) -> Result<u64, Failure> {
     let certs = pki.map(Pki::client).transpose()?;
     let options = ClientOptions { deadline: DEADLINE, certs, ..ClientOptions::default() };
     let client = Client::connect(cluster.endpoints(), options)?;
     let orders = sample::orders().map_err(|error| Failure::failed(error.to_string()))?;
     if is_migrated {
-        return migrated::show(&client, &orders).await;
+        // Its journal begins without declarations of accounts.
+        return migrated::show(&client, &orders).await.map(|()| 1);
     }
     let loaded = load::load(&client, &orders).await?;
     let appended = format!(
@@ -218,20 +230,30 @@ async fn show(cluster: &DevCluster, pki: Option<&Pki>, is_migrated: bool) -> Res
         }
         shown => section("Settlement, and the next day", &shown?).await?,
     }
-    let nodes = status::describe(&status::gather(&client).await?);
-    section("Cluster status, and what a failure would lose (RPO)", &nodes).await?;
+    section("Cluster status", &describe_nodes(&client).await?).await?;
+    let losses = format!("{}\n\n{UNBOUNDED}", zone_and_site_losses(topology));
+    section("What a failure can lose (RPO)", &losses).await?;
     let verdicts = verify::verify_all(&client, sample::JOURNAL, VERIFY_WAIT).await?;
     let lines: Vec<_> =
         verdicts.iter().map(|verdict| format!("verify {}", verify::describe(verdict))).collect();
     section("Verification of every replica", &lines.join("\n")).await?;
-    verify::conclude(sample::JOURNAL, &verdicts, false)
+    verify::conclude(sample::JOURNAL, &verdicts, false).map(|()| loaded.receipt.seq)
+}
+
+/// The status without its forecast of losses. An idle cluster would lose nothing even with a whole site, which is no promise.
+async fn describe_nodes(client: &Client) -> Result<String, Failure> {
+    let mut views = status::gather(client).await?;
+    for group in views.iter_mut().flat_map(|view| &mut view.status).flat_map(|status| &mut status.groups) {
+        group.losses.clear();
+    }
+    Ok(status::describe(&views))
 }
 
 /// `certs`: the directory with a client's certificates, if the cluster speaks TLS.
-fn how_to_talk(endpoints: &[String], certs: Option<&Path>) -> String {
+fn how_to_talk(endpoints: &[String], certs: Option<&Path>, first_order: u64) -> String {
     let first = endpoints.first().map(String::as_str).unwrap_or_default();
     let address = first.split_once("://").map_or(first, |(_, address)| address);
-    let journal = sample::JOURNAL;
+    let (journal, day, third_order) = (sample::JOURNAL, sample::BUSINESS_DATE, first_order + 2);
     let (export, grpcurl) = match certs.map(Path::display) {
         None => (String::new(), "-plaintext".to_owned()),
         Some(dir) => (
@@ -241,9 +263,9 @@ fn how_to_talk(endpoints: &[String], certs: Option<&Path>) -> String {
     };
     format!(
         "\ntercet: serving until Ctrl-C on {}\n\
-         \n  export TERCET_ENDPOINT={}\n{export}  tercet balance --journal {journal}\n  tercet read --journal {journal} --to 3\n  \
-         tercet statement AB --journal {journal}\n  \
-         grpcurl {grpcurl} -d '{{\"journal\":\"{journal}\",\"to_seq\":\"3\"}}' {address} tercet.v1.Ledger/Read\n",
+         \n  export TERCET_ENDPOINT={}\n{export}  tercet balance --journal {journal}\n  tercet read --journal {journal} --from {first_order} --to {third_order}\n  \
+         tercet statement AB --journal {journal} --to {day}\n  \
+         grpcurl {grpcurl} -d '{{\"journal\":\"{journal}\",\"from_seq\":\"{first_order}\",\"to_seq\":\"{third_order}\"}}' {address} tercet.v1.Ledger/Read\n",
         endpoints.join(" "),
         endpoints.join(","),
     )
@@ -256,13 +278,14 @@ mod tests {
     #[test]
     fn the_way_to_talk_to_it_names_every_endpoint() {
         let endpoints = ["http://127.0.0.1:7201".to_owned(), "http://127.0.0.1:7202".to_owned()];
-        let text = how_to_talk(&endpoints, None);
+        let text = how_to_talk(&endpoints, None, 15);
+        assert!(text.contains("read --journal interbank --from 15 --to 17\n"), "{text}");
         assert!(text.contains("TERCET_ENDPOINT=http://127.0.0.1:7201,http://127.0.0.1:7202\n"), "{text}");
         assert!(
             text.contains("-plaintext") && text.contains("127.0.0.1:7201 tercet.v1.Ledger/Read"),
             "{text}"
         );
-        let text = how_to_talk(&endpoints, Some(Path::new("d/pki/dev")));
+        let text = how_to_talk(&endpoints, Some(Path::new("d/pki/dev")), 15);
         assert!(
             text.contains("TERCET_CERTS=d/pki/dev\n") && text.contains("-cert d/pki/dev/cert.pem"),
             "{text}"

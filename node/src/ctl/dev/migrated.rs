@@ -9,7 +9,7 @@ use tercet_cli::exit::Failure;
 use tercet_cli::money::format_count;
 use tercet_cli::output::print_aside;
 use tercet_cli::sample::{self, Order};
-use tercet_cli::{status, verify};
+use tercet_cli::verify;
 use tercet_proto::client::Client;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::Consistency;
@@ -66,7 +66,7 @@ pub(super) async fn show(client: &Client, orders: &[Order]) -> Result<(), Failur
             print_aside(format!("{}\n", load::banks_table(&banks))).await?;
         }
     }
-    print_aside(format!("{}\n", status::describe(&status::gather(client).await?))).await?;
+    print_aside(format!("{}\n", super::describe_nodes(client).await?)).await?;
     for journal in &journals {
         let verdicts = verify::verify_all(client, &journal.name, VERIFY_WAIT).await?;
         print_aside(format!("journal {}", journal.name)).await?;
