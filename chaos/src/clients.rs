@@ -12,6 +12,7 @@ mod gateway;
 mod links;
 mod protocol;
 pub mod reference;
+mod spans;
 mod stage;
 pub mod throughput;
 

@@ -163,7 +163,7 @@ async fn timed_calls(stage: &Stage<'_>) -> Result<()> {
             v1::GetRangeRequest { journal: NAME.to_owned(), since_us, until_us, ..Default::default() };
         same::<v1::GetRangeResponse>(stage, "GetRange", &asked, "GetRangeResponse").await?;
     }
-    Ok(())
+    Box::pin(super::spans::read_by_time(stage, NAME)).await
 }
 
 /// Requires that the client's answer has every field that the harness gets when it asks the nodes itself.

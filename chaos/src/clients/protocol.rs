@@ -30,6 +30,8 @@ pub(super) enum Command {
     Open { method: String, request: Value },
     /// Takes the reader's next entry.
     Next,
+    /// Reads all entries of a span of time. Sent only to an adapter that names it in its reply to `Connect`.
+    ReadByTime { request: Value, newest_first: bool },
     /// Appends `request` again and again, with keys of its own.
     Load { request: Value, callers: u32, duration_ms: u64 },
 }
@@ -135,6 +137,6 @@ mod tests {
             |mark| include_str!("../../CLIENTS.md").lines().filter_map(move |line| line.strip_prefix(mark));
         let commands = lines("> ").map(|line| serde_json::from_str::<Command>(line).expect(line));
         let replies = lines("< ").map(|line| serde_json::from_str::<Reply>(line).expect(line));
-        assert_eq!((commands.count(), replies.count()), (7, 7));
+        assert_eq!((commands.count(), replies.count()), (8, 8));
     }
 }

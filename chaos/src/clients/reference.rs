@@ -4,8 +4,8 @@ use std::io::{BufRead, Write};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use futures::StreamExt;
 use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use tercet_proto::client::{Client, ClientError, ClientOptions, EntryStream};
 use tercet_proto::reason::Reason;
@@ -26,6 +26,8 @@ pub enum Fault {
     TimeoutIsRefusal,
     /// It starts a thread for each callback that finds no idle one
     UnboundedThreads,
+    /// A read by time includes the end of its span
+    IncludesUntil,
 }
 
 /// The threads for callbacks that block.
@@ -74,7 +76,7 @@ impl State {
             Command::Connect(settings) => {
                 *self = Self::default();
                 self.client = Some((connect(&settings)?, Duration::from_millis(settings.attempt_timeout_ms)));
-                Ok(Reply::DONE)
+                Ok(Reply::Ok { response: json!({ "ops": ["read_by_time"] }) })
             }
             Command::Call { method, request } => {
                 let (client, attempt_timeout) = connected?;
@@ -115,6 +117,17 @@ impl State {
                 let Some(entry) = next.transpose()? else { return Ok(Reply::End) };
                 let cursor = Cursor { seq: entry.seq, chain_hash: hash(&entry.chain_hash) };
                 Ok(Reply::Entry { entry: encode(&entry, "StoredEntry")?, cursor })
+            }
+            Command::ReadByTime { request, newest_first } => {
+                let (client, _) = connected?;
+                let mut span: v1::GetRangeRequest = decode(&request, "GetRangeRequest")?;
+                if fault == Some(Fault::IncludesUntil) {
+                    span.until_us = span.until_us.map(|at_us| at_us.saturating_add(1));
+                }
+                let found = Box::pin(client.read_by_time(&span, newest_first)).await?;
+                let entries: Vec<v1::StoredEntry> = found.try_collect().await?;
+                let read = v1::ReadResponse { entries, ..Default::default() };
+                Ok(Reply::Ok { response: encode(&read, "ReadResponse")? })
             }
             Command::Load { request, callers, duration_ms } => {
                 let end = Instant::now() + Duration::from_millis(duration_ms);
@@ -201,7 +214,7 @@ impl Fault {
         attempt_timeout: Duration,
     ) -> Result<v1::AppendResponse, ClientError> {
         match self {
-            Self::UnboundedThreads => client.append(request).await,
+            Self::UnboundedThreads | Self::IncludesUntil => client.append(request).await,
             Self::TimeoutIsRefusal => client.append(request).await.map_err(|error| match error {
                 ClientError::Unknown { message, .. } => {
                     ClientError::Refused(Refusal::new(Reason::DeadlineExceeded, "", message))

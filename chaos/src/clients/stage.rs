@@ -191,10 +191,23 @@ impl<'a> Stage<'a> {
         addresses.map(|(member, address)| Node { id: member.id, endpoint: address.to_owned() }).collect()
     }
 
+    fn settings_for_all(&self, limits: Limits) -> Settings {
+        limits.settings(self.nodes(), self.cluster.certs().map(|certs| certs.dir().to_owned()))
+    }
+
     /// Makes a client of all nodes.
     pub(super) async fn connect(&self, limits: Limits) -> Result<()> {
-        let certs = self.cluster.certs().map(|certs| certs.dir().to_owned());
-        self.connect_with(limits.settings(self.nodes(), certs)).await
+        self.connect_with(self.settings_for_all(limits)).await
+    }
+
+    /// Makes a client of all nodes, and returns whether its adapter has this optional command.
+    pub(super) async fn offers(&self, op: &str) -> Result<bool> {
+        match self.try_connect(self.settings_for_all(PATIENT)).await? {
+            Reply::Ok { response } => {
+                Ok(response["ops"].as_array().is_some_and(|ops| ops.contains(&op.into())))
+            }
+            reply => Err(Finding(format!("making a client gave {reply}")).into()),
+        }
     }
 
     /// Makes a client of the gateway alone.
@@ -317,6 +330,12 @@ impl<'a> Stage<'a> {
         let reply = self.ask(&Command::Open { method: method.to_owned(), request }, SLACK).await?;
         require!(matches!(reply, Reply::Ok { .. }), "opening a {method} gave {reply}");
         Ok(())
+    }
+
+    /// Lets the client read all entries of a span of time.
+    pub(super) async fn read_by_time(&self, span: &v1::GetRangeRequest, newest_first: bool) -> Result<Reply> {
+        let request = encode(span, "GetRangeRequest")?;
+        self.ask(&Command::ReadByTime { request, newest_first }, KEEPALIVE).await
     }
 
     pub(super) async fn next(&self) -> Result<Reply> {

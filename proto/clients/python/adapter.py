@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import tercet.v1 as v1
@@ -27,6 +28,8 @@ METHODS = {
     "FindEntries": "find_entries",
 }
 Line = dict[str, Any]
+#: The beginning of 1970 in UTC. The zone is another, so that a client which ignores it fails.
+EPOCH = datetime(1970, 1, 1, 8, tzinfo=timezone(timedelta(hours=8)))
 
 
 def request_of(method: str, command: Line) -> Any:
@@ -60,7 +63,7 @@ class Adapter:
         endpoints = [node["endpoint"] for node in command["nodes"]]
         deadline, attempt_timeout = command["deadline_ms"] / 1000, command["attempt_timeout_ms"] / 1000
         self.client = tercet.Client(endpoints, command["certs"], deadline=deadline, attempt_timeout=attempt_timeout)
-        return {"outcome": "ok"}
+        return {"outcome": "ok", "response": {"ops": ["read_by_time"]}}
 
     def call(self, command: Line) -> Line:
         response = getattr(self.client, METHODS[command["method"]])(request_of(command["method"], command))
@@ -103,6 +106,12 @@ class Adapter:
         for entry, cursor in self.reader:
             return {"outcome": "entry", "entry": MessageToDict(entry), "cursor": {"seq": cursor.seq, "chain_hash": cursor.chain_hash.hex()}}
         return {"outcome": "end"}
+
+    def read_by_time(self, command: Line) -> Line:
+        span = request_of("GetRange", command)
+        since, until = (EPOCH + timedelta(microseconds=getattr(span, name)) if span.HasField(name) else None for name in ("since_us", "until_us"))
+        entries = self.client.read_by_time(span.journal, since, until, newest_first=command["newest_first"])
+        return {"outcome": "ok", "response": MessageToDict(v1.ReadResponse(entries=list(entries)))}
 
     def load(self, command: Line) -> Line:
         template, end = request_of("Append", command), time.monotonic() + command["duration_ms"] / 1000

@@ -12,6 +12,8 @@ import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Paths;
 import java.time.Duration;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -65,7 +67,7 @@ public final class Adapter {
     switch (command.get("op").getAsString()) {
       case "connect":
         connect(command);
-        return reply("ok");
+        return reply("ok", "response", JsonParser.parseString("{\"ops\":[\"read_by_time\"]}"));
       case "call":
         return reply("ok", "response", json(call(command)));
       case "appends":
@@ -75,6 +77,8 @@ public final class Adapter {
         return reply("ok");
       case "next":
         return next();
+      case "read_by_time":
+        return reply("ok", "response", json(readByTime(command)));
       case "load":
         return reply("ok", "response", load(command));
       default:
@@ -178,6 +182,19 @@ public final class Adapter {
     JsonObject reply = reply("entry", "entry", json(entry));
     reply.add("cursor", cursor);
     return reply;
+  }
+
+  private ReadResponse readByTime(JsonObject command) throws IOException, TercetException {
+    GetRangeRequest span = request(command, GetRangeRequest.newBuilder()).build();
+    Instant since = span.hasSinceUs() ? Instant.EPOCH.plus(span.getSinceUs(), ChronoUnit.MICROS) : null;
+    Instant until = span.hasUntilUs() ? Instant.EPOCH.plus(span.getUntilUs(), ChronoUnit.MICROS) : null;
+    RangeReader entries = command.get("newest_first").getAsBoolean()
+        ? client.readNewestFirst(span.getJournal(), since, until) : client.readByTime(span.getJournal(), since, until);
+    ReadResponse.Builder read = ReadResponse.newBuilder();
+    for (StoredEntry entry = entries.next(); entry != null; entry = entries.next()) {
+      read.addEntries(entry);
+    }
+    return read.build();
   }
 
   private JsonObject load(JsonObject command) throws Exception {
