@@ -113,6 +113,8 @@ pub(crate) fn run(args: &NvmeArgs) -> Result<()> {
     run.state = if ended.is_ok() { State::Ended } else { State::Interrupted };
     run.seconds = begin.elapsed().as_secs_f64();
     write(&run, &out)?;
+    // Standard output has only the page's path, for scripts.
+    page::main_figures(&run).iter().for_each(|line| say(line));
     print(&out.path().join(PAGE).display())?;
     conclusion(&run, ended)
 }

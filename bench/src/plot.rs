@@ -28,6 +28,10 @@ const LEGEND_LEFT: i32 = 14;
 /// Height of a line of the legend, and the width that a letter takes at most.
 const LEGEND_LINE: i32 = 20;
 const LETTER_WIDTH: i32 = 8;
+/// The width of the vertical axis's name and ticks.
+const BESIDE_Y_LABELS: i32 = 26;
+/// The letters of a small number's label, such as `0.25` or `p99.9`.
+const LABEL_LETTERS_MIN: i32 = 5;
 /// The most labels of a logarithmic axis.
 const LABELS_MAX: usize = 9;
 const LATENCY_AXIS: &str = "latency from the scheduled send time, ms";
@@ -52,6 +56,12 @@ impl Axis {
         } else {
             grouped(value)
         }
+    }
+
+    /// How wide a label in this range can be, in pixels.
+    fn label_width(self, range: &Range<f64>) -> i32 {
+        let letters = |value| u8::try_from(self.label(value).len()).map_or(0, i32::from);
+        letters(range.start).max(letters(range.end)).max(LABEL_LETTERS_MIN) * LETTER_WIDTH
     }
 }
 
@@ -144,16 +154,22 @@ impl Plot {
         let x = range(points().map(|point| point.0), self.x.is_logarithmic, width);
         let y = range(points().map(|point| point.1), self.y.is_logarithmic, 0.0);
         let (Some(x), Some(y)) = (x, y) else { bail!("there is nothing to plot") };
+        let widths = (self.x.label_width(&x), self.y.label_width(&y));
         match (self.x.is_logarithmic, self.y.is_logarithmic) {
-            (true, true) => self.draw(logarithmic(x), logarithmic(y)),
-            (true, false) => self.draw(logarithmic(x), y),
-            (false, true) => self.draw(x, logarithmic(y)),
-            (false, false) => self.draw(x, y),
+            (true, true) => self.draw(logarithmic(x), logarithmic(y), widths),
+            (true, false) => self.draw(logarithmic(x), y, widths),
+            (false, true) => self.draw(x, logarithmic(y), widths),
+            (false, false) => self.draw(x, y, widths),
         }
         .map_err(|error| anyhow!("{error}"))
     }
 
-    fn draw<X, Y>(&self, x: X, y: Y) -> Result<String, Box<dyn std::error::Error>>
+    fn draw<X, Y>(
+        &self,
+        x: X,
+        y: Y,
+        (x_label_width, y_label_width): (i32, i32),
+    ) -> Result<String, Box<dyn std::error::Error>>
     where
         X: AsRangedCoord<Value = f64>,
         Y: AsRangedCoord<Value = f64>,
@@ -166,8 +182,10 @@ impl Plot {
         let mut chart = ChartBuilder::on(&root)
             .margin(10)
             .margin_top(10 + legend_height)
+            // A label is centred on its tick, which may lie at the very end of the axis.
+            .margin_right(x_label_width / 2)
             .x_label_area_size(42)
-            .y_label_area_size(66)
+            .y_label_area_size(y_label_width + BESIDE_Y_LABELS)
             .build_cartesian_2d(x, y)?;
         chart
             .configure_mesh()
@@ -346,6 +364,29 @@ mod tests {
             assert!(svg.contains("one") && svg.contains("two") && svg.contains("&lt;x&gt;"));
         }
         assert!(plot(Shape::Lines, true, &[]).svg().is_err());
+    }
+
+    /// Regression: the last label of an axis was cut to "1,000,00".
+    #[test]
+    fn every_label_fits_into_the_picture() {
+        for (highest, is_logarithmic) in [(630_000.0, true), (910_000.0, false), (91_000_000.0, false)] {
+            let svg =
+                plot(Shape::Lines, is_logarithmic, &[(1_000.0, 1_000.0), (highest, highest)]).svg().unwrap();
+            let mut labels = 0;
+            for text in svg.split("<text x=\"").skip(1) {
+                let (tag, label) = text.split_once("</text>").unwrap().0.split_once('>').unwrap();
+                if !label.trim().ends_with(",000") {
+                    continue;
+                }
+                let x: i32 = tag.split_once('"').unwrap().0.parse().unwrap();
+                let width = i32::try_from(label.trim().len()).unwrap() * LETTER_WIDTH;
+                let left = if tag.contains("text-anchor=\"end\"") { x - width } else { x - width / 2 };
+                // The name of the vertical axis stands in the first 24 pixels.
+                assert!(left >= 24 && left + width <= i32::try_from(SIZE.0).unwrap(), "{label} at {x}");
+                labels += 1;
+            }
+            assert!(labels >= 4, "{svg}");
+        }
     }
 
     #[test]

@@ -29,6 +29,9 @@ pub(super) fn of(run: &Run) -> String {
     let title = "Benchmark of this machine";
     let body = [
         format!("<h1>{title}</h1>\n"),
+        answers::summary(run).iter().map(|(found, answer)| verdict(*found, answer)).collect(),
+        state(run),
+        parts::disturbances(&disturbed::steps(run)),
         text(&format!(
             "Tercet {} on {}. Measured on {} in {}.",
             run.version,
@@ -36,9 +39,8 @@ pub(super) fn of(run: &Run) -> String {
             run.begun,
             super::minutes(run.seconds)
         )),
-        state(run),
-        plots(run),
         answers::all(run),
+        plots(run),
         warnings(run),
         machine(run),
         floors(run),
@@ -46,6 +48,13 @@ pub(super) fn of(run: &Run) -> String {
         reading(),
     ];
     html::page(title, STYLE, &body.concat())
+}
+
+/// The answers with which the page begins and what disturbed them, as lines for a terminal.
+pub(super) fn main_figures(run: &Run) -> Vec<String> {
+    let answers = answers::summary(run).into_iter().map(|(_, answer)| answer);
+    let disturbed = disturbed::steps(run);
+    answers.chain((!disturbed.is_empty()).then(|| format!("Disturbed: {}", disturbed.join(" ")))).collect()
 }
 
 /// What is missing, and why.
@@ -68,11 +77,14 @@ fn plots(run: &Run) -> String {
         let Outcome::Measured(measured) = &step.outcome else { return None };
         let section = sections::of(run, step.kind, &measured.figures);
         let (title, figure) = (html::escaped(step.kind.title()), parts::first_figure(&section)?);
-        Some(format!("<div><h3>{title}</h3>{figure}{}</div>\n", parts::mark(&disturbed::by(run, measured))))
+        Some(format!("<div><h3>{title}</h3>{figure}</div>\n"))
     };
     let plots: Vec<String> = run.steps.iter().filter_map(plot).collect();
     let void = run.void().map(|why| verdict(Verdict::Bad, &format!("These plots do not count. {why}")));
-    if plots.is_empty() { String::new() } else { void.unwrap_or_default() + &parts::beside(&plots) }
+    if plots.is_empty() {
+        return String::new();
+    }
+    format!("<h2>The main plots</h2>\n{}{}", void.unwrap_or_default(), parts::beside(&plots))
 }
 
 fn missing(step: &Step) -> Option<String> {
@@ -89,14 +101,9 @@ fn missing(step: &Step) -> Option<String> {
 fn warnings(run: &Run) -> String {
     let of = |finding: &Finding| format!("{}: {}. {}", finding.what, finding.found, finding.why);
     let found = run.findings.iter().filter(|finding| finding.level >= Level::Warning).map(of);
-    let disturbed = run.steps.iter().filter_map(|step| match &step.outcome {
-        Outcome::Measured(measured) => {
-            let by = disturbed::by(run, measured);
-            (!by.is_empty()).then(|| format!("{} was disturbed: {}.", step.kind.title(), by.join("; ")))
-        }
-        _ => None,
-    });
-    let all: Vec<String> = found.chain(run.less.iter().cloned()).chain(disturbed).collect();
+    let busy = (!disturbed::steps(run).is_empty())
+        .then(|| "The machine was not steady during the steps that the top of this page lists.".to_owned());
+    let all: Vec<String> = found.chain(run.less.iter().cloned()).chain(busy).collect();
     let heading = "<h2>What may make these figures better or worse than in production?</h2>\n".to_owned();
     if all.is_empty() { heading + &text("Nothing was found.") } else { heading + &list(&all) }
 }
@@ -130,7 +137,7 @@ fn floors(run: &Run) -> String {
     let header = ["", "p50 latency", "floor", "ratio to the floor"];
     "<h2>Latency against the disk baseline</h2>\n".to_owned()
         + &text(
-            "The floor is the baseline: one small durable write on this disk, without Tercet, measured just before the step. A payment needs at least one such write, and a round trip to another zone. Steps that were disturbed are left out.",
+            "The floor is the baseline: one small durable write on this disk, without Tercet, measured just before the step. A payment needs at least one such write, and a round trip to another zone. Steps during which the machine was not steady are left out.",
         )
         + &table(&header, &rows)
 }
@@ -143,19 +150,13 @@ fn section(run: &Run, step: &Step) -> String {
         let why = missing(step).unwrap_or_default();
         return heading + &text(&why) + &command;
     };
-    let by = disturbed::by(run, measured);
-    let disturbed = if by.is_empty() {
-        String::new()
-    } else {
-        verdict(Verdict::Bad, &format!("Disturbed: {}.", by.join("; ")))
-    };
     let took = text(&format!(
         "It took {:.0} s. Meanwhile other processes used {:.0} % of the CPU, and the hypervisor took {:.0} %.",
         measured.seconds, measured.neighbours.others_percent, measured.neighbours.steal_percent
     ));
     let failure = measured.failure.as_ref().map(|why| verdict(Verdict::Bad, &format!("Incomplete: {why}.")));
     let figures = sections::of(run, step.kind, &measured.figures);
-    [heading, disturbed, failure.unwrap_or_default(), figures, took, command].concat()
+    [heading, failure.unwrap_or_default(), figures, took, command].concat()
 }
 
 fn reading() -> String {
@@ -165,7 +166,6 @@ fn reading() -> String {
         "Nodes and clients did not use TLS. A cluster over several machines uses TLS, which takes more CPU time. To see how much: tercet-bench cluster --tls on,off",
         "A payment is one debit and one credit with a random key and 256 bytes of text. It counts when it is on disk in two zones.",
         "A payment is also called an entry, and a request an append. It has one payment, or a batch of them.",
-        "Where a step is marked as disturbed, the machine can reach a higher throughput and a lower latency. Repeat the step with its command.",
     ];
     "<h2>How to read this page</h2>\n".to_owned() + &list(&lines.map(str::to_owned))
 }
@@ -279,6 +279,7 @@ mod tests {
         assert_eq!(said(&void), [false; 3]);
         assert!(void.contains("within 30 ms: not shown. It is old."), "the reason is the finding's");
         assert!(!void.contains("verdict good"));
+        assert!(void.contains("These figures do not count. It is old."));
     }
 
     #[test]
@@ -330,6 +331,10 @@ mod tests {
             assert!(good.contains(expected), "{expected}");
         }
         assert!(!good.contains("verdict good"));
+        let said = main_figures(&run(3)).join("\n");
+        for expected in ["clients wait 120 ms at most.", "Was anything lost? Yes: 3 of 500", "ended early"] {
+            assert!(said.contains(expected), "{said}");
+        }
         assert!(of(&run(3)).contains("verdict bad\">Yes: 3 of 500"));
         let error = |lost| super::super::conclusion(&run(lost), Ok(())).unwrap_err().to_string();
         assert_eq!(error(3), "3 of 500 acknowledged payments were lost");
@@ -343,8 +348,9 @@ mod tests {
         let run =
             run(State::Ended, steps.map(|(us, others)| (Kind::Sweep, sweep(cases(), us, others))).into());
         let page = of(&run);
-        assert_eq!(page.matches("<p class=\"verdict bad\">Disturbed:").count(), 3);
-        assert_eq!(page.matches("class=\"disturbed\"").count(), 3, "at their plots");
+        assert_eq!(page.to_lowercase().matches(">disturbed").count(), 1);
+        assert_eq!(page.matches("<li>Rising rates of payments: ").count(), 3);
+        assert_eq!(main_figures(&run).concat().matches("Disturbed").count(), 1);
         assert!(page.contains("other processes used 40 % of the CPU."));
         assert!(page.contains("the disk needed 200 us"));
         assert!(page.contains("the hypervisor took 3 % of the CPU, and its pauses"));
@@ -352,13 +358,22 @@ mod tests {
     }
 
     #[test]
-    fn plots_come_first_and_a_disturbed_answer_is_marked_below_its_question() {
+    fn the_page_and_the_terminal_begin_with_the_answer() {
+        let answer = "20,000 payments a second with a p99 latency within 30 ms: yes, within 12.0 ms.";
         for (others_percent, is_marked) in [(2.0, false), (40.0, true)] {
             let outcome = sweep(vec![case(20_000.0, 12_000.0, None)], 80.0, (others_percent, 0.0));
-            let page = of(&run(State::Ended, vec![(Kind::Sweep, outcome)]));
-            let parts: Vec<&str> = page.split("<h2>").collect();
-            assert!(parts[0].contains("<figure>") && parts[1].contains("yes, within 12.0 ms"));
-            assert_eq!(parts[1].contains("class=\"disturbed\""), is_marked);
+            let run = run(State::Ended, vec![(Kind::Sweep, outcome)]);
+            let (page, said) = (of(&run), main_figures(&run));
+            assert!(page.contains(&format!("</h1>\n<p class=\"verdict good\">{answer}</p>")), "{page}");
+            let (top, rest) = page.split_once("<h2>").unwrap();
+            assert!(!top.contains("<figure>") && rest.contains("<figure>"));
+            assert_eq!(top.contains("Disturbed"), is_marked);
+            assert!(!rest.to_lowercase().contains("disturbed"));
+            assert_eq!(
+                said[..2],
+                [answer, "It sustains 20,000 a second or more: higher rates were not tried."]
+            );
+            assert_eq!(said.last().unwrap().contains("other processes used 40 %"), is_marked);
         }
     }
 

@@ -1,14 +1,17 @@
 //! The top of the page: what the machine carries, for readers who know nothing of the project.
 
-use super::parts::{Verdict, mark, ms, table, text, verdict};
+use tercet_proto::money::format_count;
+
+use super::parts::{Verdict, ms, table, text, verdict};
 use crate::failover::cluster::Fault;
-use crate::failover::report::Waits;
+use crate::failover::report::{Report as Failover, Waits};
 use crate::figures::CaseFigures;
 use crate::neighbours::Neighbours;
 use crate::nvme::disturbed;
 use crate::nvme::run::{Asked, Figures, Kind, Run};
 use crate::plot::grouped;
 use crate::recover::start::After;
+use crate::report::Report;
 use crate::sweep::KEPT_UP;
 
 /// All answers.
@@ -16,31 +19,53 @@ pub(super) fn all(run: &Run) -> String {
     [payments(run), waiting(run), returning(run), lost(run)].concat()
 }
 
-/// The mark of an answer that rests on a step of this kind.
-fn mark_of(run: &Run, kind: Kind) -> String {
-    run.measured(kind).map(|measured| mark(&disturbed::by(run, measured))).unwrap_or_default()
+/// The main figures, each as a sentence that can stand alone. What was not measured is left out.
+pub(super) fn summary(run: &Run) -> Vec<(Verdict, String)> {
+    let plain = |sentence: String| (Verdict::Open, sentence);
+    let mut said = Vec::new();
+    if let Some((report, answer)) = rates_answer(run) {
+        said.push(answer);
+        said.extend(highest_rate(run, report).map(plain));
+    }
+    said.extend(batches(run).into_iter().map(plain));
+    if let Some(report) = run.failovers().filter(|report| !report.rounds.is_empty()) {
+        let (found, wait) = waiting_answer(run, report);
+        said.push((found, format!("When a zone is lost, clients wait {wait}")));
+        let (found, lost) = lost_answer(run, report);
+        said.push((found, format!("Was anything lost? {lost}")));
+        said.extend(unmeasured_losses(run).map(plain));
+    }
+    said.extend(after_a_crash(run).map(plain));
+    said.extend(run.void().map(|why| (Verdict::Bad, format!("These figures do not count. {why}"))));
+    said
+}
+
+/// The rates that were measured, and whether the one that was asked for is carried.
+fn rates_answer(run: &Run) -> Option<(&Report, (Verdict, String))> {
+    let measured = run.measured(Kind::Sweep)?;
+    let Figures::Sweep(report) = &measured.figures else { return None };
+    let disturbed = disturbed::by(run, measured);
+    Some((report, answer(run.asked, &report.rates(), &disturbed, measured.neighbours, run.void())))
+}
+
+fn highest_rate(run: &Run, report: &Report) -> Option<String> {
+    run.void().is_none().then(|| match report.highest_rate() {
+        Some(rate) if report.rates().iter().all(|case| case.too_high.is_none()) => {
+            format!("It sustains {} a second or more: higher rates were not tried.", grouped(rate))
+        }
+        Some(rate) => format!("The highest sustained rate is {} a second.", grouped(rate)),
+        None => "Not even the lowest rate that was tried was sustained.".to_owned(),
+    })
 }
 
 fn payments(run: &Run) -> String {
     let mut html = String::from("<h2>How many payments a second?</h2>\n");
-    let Some(measured) = run.measured(Kind::Sweep) else {
+    let Some((report, (found, answer))) = rates_answer(run) else {
         return html + &text("This has not been measured.");
     };
-    let Figures::Sweep(report) = &measured.figures else { return html };
     let rates = report.rates();
-    let disturbed = disturbed::by(run, measured);
-    let (found, answer) = answer(run.asked, &rates, &disturbed, measured.neighbours, run.void());
     html += &verdict(found, &answer);
-    html += &mark(&disturbed);
-    if run.void().is_none() {
-        html += &text(&match report.highest_rate() {
-            Some(rate) if rates.iter().all(|case| case.too_high.is_none()) => {
-                format!("It sustains {} a second or more: higher rates were not tried.", grouped(rate))
-            }
-            Some(rate) => format!("The highest sustained rate is {} a second.", grouped(rate)),
-            None => "Not even the lowest rate below was sustained.".to_owned(),
-        });
-    }
+    html.extend(highest_rate(run, report).as_deref().map(text));
     html += &text(&format!("Each rate was measured for {} s.", report.seconds));
     if found != Verdict::Good {
         html += &text(&format!(
@@ -73,23 +98,24 @@ fn payments(run: &Run) -> String {
         })
         .collect();
     html += &table(&["payments a second", "p99 latency", "sustained"], &rows);
-    html + &batches(run)
+    html.extend(batches(run).iter().map(|sentence| text(sentence)));
+    html
 }
 
 /// What batches carry. Nothing is said of those that met an error, or that no disk has kept.
-fn batches(run: &Run) -> String {
+fn batches(run: &Run) -> Vec<String> {
     let measured = run.measured(Kind::Growth).filter(|_| run.void().is_none());
     let Some(Figures::Cluster(report)) = measured.map(|measured| &measured.figures) else {
-        return String::new();
+        return Vec::new();
     };
     let good = report.cases.iter().filter(|case| case.first_error.is_none());
     good.map(|case| {
-        text(&format!(
+        format!(
             "If clients send {} payments in one request, the machine sustains {} payments a second, with a p99 latency of {}.",
             grouped(count(case.entries_per_request)),
             grouped(case.entries_per_second),
             ms(case.latency.p99_us)
-        )) + &mark_of(run, Kind::Growth)
+        )
     })
     .collect()
 }
@@ -152,7 +178,20 @@ fn answer(
 /// Why not every loss of a zone was measured, if so. No answer about them may be a plain good one then.
 fn unmeasured_losses(run: &Run) -> Option<String> {
     let why = run.measured(Kind::Failover)?.failure.as_ref()?;
-    Some(text(&format!("Some rounds are missing. The measurement ended early: {why}.")))
+    Some(format!("Some rounds are missing. The measurement ended early: {why}."))
+}
+
+fn waiting_answer(run: &Run, report: &Failover) -> (Verdict, String) {
+    let waits = report.waits();
+    let longest_ms = waits.iter().map(|waits| waits.longest_ms).fold(0.0, f64::max);
+    let are_short = waits.iter().all(Waits::are_short);
+    let is_disturbed =
+        run.measured(Kind::Failover).is_some_and(|measured| !disturbed::by(run, measured).is_empty());
+    let is_open =
+        if are_short { unmeasured_losses(run).is_some() || run.void().is_some() } else { is_disturbed };
+    let found = if is_open { Verdict::Open } else { Verdict::of(are_short) };
+    let marks = if are_short { "" } else { " That is longer than it should be." };
+    (found, format!("{longest_ms:.0} ms at most.{marks}"))
 }
 
 fn waiting(run: &Run) -> String {
@@ -160,18 +199,9 @@ fn waiting(run: &Run) -> String {
     let Some(report) = run.failovers().filter(|report| !report.rounds.is_empty()) else {
         return html + &text("This has not been measured.");
     };
-    let waits = report.waits();
-    let longest_ms = waits.iter().map(|waits| waits.longest_ms).fold(0.0, f64::max);
-    let are_short = waits.iter().all(Waits::are_short);
-    let is_disturbed =
-        run.measured(Kind::Failover).is_some_and(|measured| !disturbed::by(run, measured).is_empty());
-    let unmeasured = unmeasured_losses(run);
-    let is_open = if are_short { unmeasured.is_some() || run.void().is_some() } else { is_disturbed };
-    let good = if is_open { Verdict::Open } else { Verdict::of(are_short) };
-    let marks = if are_short { "" } else { " That is longer than it should be." };
-    html += &verdict(good, &format!("{longest_ms:.0} ms at most.{marks}"));
-    html += &mark_of(run, Kind::Failover);
-    html += &unmeasured.unwrap_or_default();
+    let (found, answer) = waiting_answer(run, report);
+    html += &verdict(found, &answer);
+    html.extend(unmeasured_losses(run).as_deref().map(text));
     html += &text(&format!(
         "The leader's zone was lost in {} rounds. The failover time is the longest gap between two acknowledgements to a client that writes continuously:",
         report.rounds.len()
@@ -189,9 +219,22 @@ fn waiting(run: &Run) -> String {
             format!("{median_ms:.0} and {longest_ms:.0} ms"),
         ]
     };
-    let rows: Vec<Vec<String>> = waits.iter().map(row).collect();
+    let rows: Vec<Vec<String>> = report.waits().iter().map(row).collect();
     html += &table(&["fault", "median", "max", "targets for median and max"], &rows);
     html
+}
+
+/// How long a node needed after a crash, with the largest ledger that was measured.
+fn after_a_crash(run: &Run) -> Option<String> {
+    let Figures::Recover(report) = &run.measured(Kind::Recover)?.figures else { return None };
+    let starts = report.sizes.iter().flat_map(|size| &size.starts);
+    let start =
+        starts.filter(|start| matches!(start.after, After::Kill)).max_by_key(|start| start.entries)?;
+    Some(format!(
+        "A node with {} payments recovers from a crash in {:.2} s.",
+        format_count(start.entries),
+        start.serves_seconds
+    ))
 }
 
 fn returning(run: &Run) -> String {
@@ -199,7 +242,6 @@ fn returning(run: &Run) -> String {
     let Some(Figures::Recover(report)) = run.measured(Kind::Recover).map(|measured| &measured.figures) else {
         return html + &text("This has not been measured.");
     };
-    html += &mark_of(run, Kind::Recover);
     let starts = report.sizes.iter().flat_map(|size| &size.starts);
     let rows: Vec<Vec<String>> = starts
         .map(|start| {
@@ -218,9 +260,7 @@ fn returning(run: &Run) -> String {
     html
 }
 
-fn lost(run: &Run) -> String {
-    let html = String::from("<h2>Was anything lost?</h2>\n");
-    let Some(report) = run.failovers() else { return html + &text("This has not been measured.") };
+fn lost_answer(run: &Run, report: &Failover) -> (Verdict, String) {
     let (acknowledged, lost) = (report.acknowledged(), report.lost());
     let said = match lost {
         0 => format!(
@@ -229,7 +269,15 @@ fn lost(run: &Run) -> String {
         ),
         _ => format!("Yes: {lost} of {} acknowledged payments.", grouped(count(acknowledged))),
     };
-    let unmeasured = unmeasured_losses(run);
-    let found = if lost == 0 && unmeasured.is_some() { Verdict::Open } else { Verdict::of(lost == 0) };
-    html + &verdict(found, &said) + &mark_of(run, Kind::Failover) + &unmeasured.unwrap_or_default()
+    let is_open = lost == 0 && unmeasured_losses(run).is_some();
+    (if is_open { Verdict::Open } else { Verdict::of(lost == 0) }, said)
+}
+
+fn lost(run: &Run) -> String {
+    let mut html = String::from("<h2>Was anything lost?</h2>\n");
+    let Some(report) = run.failovers() else { return html + &text("This has not been measured.") };
+    let (found, answer) = lost_answer(run, report);
+    html += &verdict(found, &answer);
+    html.extend(unmeasured_losses(run).as_deref().map(text));
+    html
 }

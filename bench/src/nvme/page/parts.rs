@@ -95,12 +95,16 @@ pub(in crate::nvme) fn first_figure(html: &str) -> Option<&str> {
     html.get(html.find("<figure>")?..html.find("</figure>")? + "</figure>".len())
 }
 
-/// Marks an answer or a plot as disturbed, and nothing if it was not.
-pub(in crate::nvme) fn mark(disturbed_by: &[String]) -> String {
-    if disturbed_by.is_empty() {
+/// The one notice about all steps that were disturbed, and nothing if none was.
+pub(in crate::nvme) fn disturbances(steps: &[String]) -> String {
+    if steps.is_empty() {
         return String::new();
     }
-    format!("<p class=\"disturbed\"><b>Disturbed:</b> {}.</p>\n", escaped(&disturbed_by.join("; ")))
+    format!(
+        "<div class=\"disturbed\"><p><b>Disturbed:</b> the machine can reach a higher throughput and a lower latency than these \
+         steps show. Repeat each with the command in its section.</p>\n{}</div>\n",
+        list(steps)
+    )
 }
 
 /// Figures beside each other, where the screen is wide enough.
