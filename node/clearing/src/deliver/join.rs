@@ -14,6 +14,7 @@ use tercet_storage::mutants::Mutant;
 
 use super::declared::banks;
 use super::fork;
+use super::order::Order;
 use super::plan::{LastFiles, Plan};
 use super::plans::{Plans, Recorded};
 use super::progress::Progress;
@@ -48,30 +49,37 @@ pub(super) fn listed<'b>(banks: impl Iterator<Item = (&'b str, u64)>) -> String 
     shown.join(",")
 }
 
-/// Whether an outbox that ends at `seq` shows that delivery has begun, although the journal has no plan: it has followed plans that are
-/// lost now, or it was last used before the journal's amendment. Any other may be a copy that `--local` has made.
-const fn has_begun(seq: u64, last_plan: u64, production_from: u64) -> bool {
-    last_plan > 0 || seq > 0 && seq < production_from
+/// Whether the operator has said that the banks collect from an outbox that ends at `seq`, and has never followed a plan. `--adopt` is about
+/// the files that it has. `--begin` takes none that were written after the journal's amendment, because those are a preview.
+const fn is_confirmed(order: &Order, seq: u64, production_from: u64) -> bool {
+    order.adopts && seq > 0 || order.begins && seq < production_from
 }
 
 impl Run<'_> {
     /// Refuses the first plan of a production journal, unless the operator has said that the banks collect from this outbox.
     fn ensure_begun(&self) -> Result<(), Failure> {
-        let is_meant = self.order.begins || self.order.adopts || self.names_every_bank();
-        if !self.journal.production || self.latest.is_some() || is_meant {
+        if !self.journal.production || self.latest.is_some() || self.names_every_bank() {
             return Ok(());
         }
         let outbox = self.outbox()?;
-        if has_begun(outbox.progress().seq, outbox.last_plan()?, self.journal.production_from) {
+        let seq = outbox.progress().seq;
+        // The plans that it has followed are lost.
+        if outbox.last_plan()? > 0 || is_confirmed(self.order, seq, self.journal.production_from) {
             return Ok(());
         }
-        let why = format!(
-            "{} is a production journal that records no delivery yet, and only the first outbox gets the banks' first files. If the banks \
-             collect from {}, give --begin. For a preview or a copy, give --local. If the banks have files already, as after a takeover or a \
-             restore, name every bank's last one with --last-file BANK=N",
-            self.journal.name,
-            self.order.out.display()
-        );
+        let (journal, out) = (&self.journal.name, self.order.out.display());
+        let why = if seq > 0 {
+            format!(
+                "{journal} is a production journal that records no delivery yet, and {out} was used without such a record, as by --local. If \
+                 the banks have collected its files, give --adopt. Otherwise give --begin and a new folder"
+            )
+        } else {
+            format!(
+                "{journal} is a production journal that records no delivery yet, and only the first outbox gets the banks' first files. If \
+                 the banks collect from {out}, give --begin. For a preview or a copy, give --local. If the banks have files already, as \
+                 after a takeover or a restore, name every bank's last one with --last-file BANK=N"
+            )
+        };
         Err(Failure::new(FailureKind::Refused, why))
     }
 
@@ -313,13 +321,17 @@ mod tests {
 
     #[test]
     fn neither_a_new_outbox_nor_a_preview_begins_a_delivery() {
-        for (outbox, seq, last_plan, expected) in [
-            ("new", 0, 0, false),
-            ("a preview", 10, 0, false),
-            ("older than the amendment", 9, 0, true),
-            ("ahead after a takeover", 12, 1, true),
+        for (outbox, seq, by_begin, by_adopt) in [
+            ("new", 0, true, false),
+            ("a preview", 10, false, true),
+            ("older than the amendment", 9, true, true),
         ] {
-            assert_eq!(has_begun(seq, last_plan, 10), expected, "{outbox}");
+            let with = |begins, adopts| is_confirmed(&Order { begins, adopts, ..Order::default() }, seq, 10);
+            assert_eq!(
+                [with(false, false), with(true, false), with(false, true)],
+                [false, by_begin, by_adopt],
+                "{outbox}"
+            );
         }
     }
 }
