@@ -23,21 +23,36 @@ pub(super) fn is_marker(path: &Path, bytes: u64, are_demanded: bool) -> bool {
         && (bytes == 0 || are_demanded && path.with_extension("").is_file())
 }
 
+/// Whether a file was written after its marker was. Unlike the stamps, this outlasts a `chmod` or a `cp -p` of both.
+fn is_newer(path: &Path, marker: &Path) -> bool {
+    let (Ok(file), Ok(marker)) = (fs::metadata(path), fs::metadata(marker)) else { return true };
+    // A sender whose clock is ahead may have given the file a time that has not come.
+    let written = (file.mtime(), file.mtime_nsec()).min((file.ctime(), file.ctime_nsec()));
+    written > (marker.mtime(), marker.mtime_nsec())
+}
+
 /// Checks the marker of a file that has been read since it had the stamp `before`. The error says what is missing.
-pub(super) fn check_marker(path: &Path, before: Option<Stamp>) -> Result<(), String> {
+pub(super) fn check_marker(path: &Path, before: Option<Stamp>, is_production: bool) -> Result<(), String> {
     let mut marker = path.as_os_str().to_owned();
     marker.push(MARKER);
     let marker = PathBuf::from(marker);
     let name = crate::text::printable(&marker.file_name().unwrap_or_default().to_string_lossy());
+    let is_outdated = is_production && is_newer(path, &marker);
     match (stamp(&marker), stamp(path)) {
         (None, _) => Err(format!("it may still be being written, because there is no {name}")),
-        (Some((_, marked)), now @ Some((_, changed))) if now == before && changed <= marked => Ok(()),
+        (Some((_, marked)), now @ Some((_, changed)))
+            if now == before && changed <= marked && !is_outdated =>
+        {
+            Ok(())
+        }
         _ => Err(format!("it has changed since {name} was made; once it is complete, make that file again")),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, SystemTime};
+
     use super::*;
 
     #[test]
@@ -52,12 +67,27 @@ mod tests {
             stamp(file)
         };
         let first = write_after(&path, &marker);
-        assert!(check_marker(&path, first).is_err());
+        assert!(check_marker(&path, first, true).is_err());
         write_after(&marker, &path);
-        assert!(check_marker(&path, first).is_ok());
+        assert!(check_marker(&path, first, true).is_ok());
         let second = write_after(&path, &marker);
-        assert!(check_marker(&path, second).is_err());
+        assert!(check_marker(&path, second, true).is_err());
         write_after(&marker, &path);
-        assert!(check_marker(&path, first).is_err() && check_marker(&path, second).is_ok());
+        assert!(check_marker(&path, first, true).is_err() && check_marker(&path, second, true).is_ok());
+    }
+
+    #[test]
+    fn a_production_journal_takes_no_old_marker_that_was_only_copied_or_given_other_rights() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, marker) = (folder.path().join("a.csv"), folder.path().join("a.csv.done"));
+        let (now, day) = (SystemTime::now(), Duration::from_hours(24));
+        for (written, marked, expected) in
+            [(now - day, now - day, true), (now, now - day, false), (now + 2 * day, now + day, true)]
+        {
+            fs::File::create(&path).unwrap().set_modified(written).unwrap();
+            fs::File::create(&marker).unwrap().set_modified(marked).unwrap();
+            assert_eq!(check_marker(&path, stamp(&path), true).is_ok(), expected, "{written:?} {marked:?}");
+            assert!(check_marker(&path, stamp(&path), false).is_ok());
+        }
     }
 }

@@ -215,7 +215,8 @@ impl<'f> Reader<'f> {
         let before = self.rules.needs_markers().then(|| complete::stamp(&file.path));
         let bytes = read::load(&file.path)?;
         let form = Form::of(&bytes);
-        let missing = before.and_then(|before| complete::check_marker(&file.path, before).err());
+        let missing = before
+            .and_then(|before| complete::check_marker(&file.path, before, self.rules.is_production).err());
         let parsed = match (form, missing.as_deref()) {
             (Form::Xml, _) => self.messages(bytes).map(|contents| (contents, Vec::new())),
             (Form::Xlsx, _) | (_, None) => self.table(file, &bytes, form, None),
@@ -242,8 +243,7 @@ impl<'f> Reader<'f> {
         if self.warned.insert(&file.path) {
             let is_news = |it: &&Warning| match it {
                 Warning::NoLineEnd(_) => !rules.needs_markers() || incomplete.is_some(),
-                Warning::HiddenRows { .. } => !rules.is_production,
-                _ => true,
+                _ => !rules.is_production || production::doubt_in(it).is_none(),
             };
             for warning in warnings.iter().filter(is_news) {
                 self.host.warn(&format!("{}: {warning}", file.shown()));
