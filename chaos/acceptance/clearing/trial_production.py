@@ -1,6 +1,7 @@
 """Production journals on five nodes with TLS and the shipped access table, without approvals. Raw gRPC goes through a follower."""
 
 import io
+import os
 import re
 import shutil
 import zipfile
@@ -203,6 +204,10 @@ def a_cut_file_and_a_preview_take_nothing(books):
     table.write_text(whole[:-3])
     books.refuses("import day.csv", "--any-sender", EXIT_INPUT, who=WRITER)
     books.refuses(f"import day.csv --sender {A}", "day.csv.done", EXIT_IN_PART, who=WRITER)
+    # Yesterday's marker says nothing about today's file, even after both have got new rights.
+    (books.dir / "day.csv.done").touch()
+    os.utime(books.dir / "day.csv.done", (0, 0))
+    books.refuses(f"import day.csv --sender {A}", "day.csv.done", EXIT_IN_PART, who=WRITER)
     table.write_text(whole)
     (books.dir / "day.csv.done").touch()
     books.run(f"import day.csv --sender {A}", who=WRITER)
@@ -211,6 +216,7 @@ def a_cut_file_and_a_preview_take_nothing(books):
     books.close(1)
     books.refuses("deliver --out preview", "--local")
     books.run("deliver --out preview --local")
+    books.refuses("deliver --out preview --begin", "--adopt")
     books.run("deliver --out real --begin")
     books.run("deliver --out real")
     assert list((books.dir / "real" / B).iterdir()) and books.waivers() == []
@@ -225,6 +231,29 @@ def a_mistyped_sender_and_old_results_of_formulas_move_nothing(books):
     books.refuses(line, "--anyway=stale-formulas", EXIT_IN_PART, who=WRITER)
     books.run(line + anyway("stale-formulas"))
     assert books.balance(B) == 900_00 and [one["doubt"] for one in books.waivers()] == ["stale-formulas"]
+
+
+def the_money_of_a_settlement_repays_no_debt(books):
+    with_debt(books.open())
+    for line in ("settle prepare 1 --out rtgs", COVER, "settle final 1 --reference RTGS-1"):
+        books.run(line)
+    books.refuses(f"settle repay 1 --defaulter {A} --amount 100.00 --reference RTGS-1 --out rtgs", "--anyway=unusual-step")
+
+
+def a_plan_with_more_payees_than_conditions_notices_a_default(books):
+    codes = "CNY AUD BRL CAD CHF CZK DKK EUR GBP HKD INR NOK PLN SEK SGD USD".split()
+    currencies = [{"code": code} for code in codes]
+    books.client.ask("CreateJournal", name=books.name, business_date=DAY, currencies=currencies, accounts="DECLARED", days="SESSIONS")
+    # The defaulter is the last one by name.
+    payees = [f"{number:04}" for number in range(10_000 // len(codes))] + [A]
+    books.append(*(account(bank, "POSITION", participant=bank) for bank in (*payees, B, C)), account("HOUSE", "SETTLEMENT", participant="HOUSCNBJ"))
+    with_debt(books).append(*(payment(f"to-{bank}", B, bank, 1_00) for bank in payees))
+    books.close(2)
+    books.run("settle prepare 1 --out rtgs")
+    plan = books.client.ask("PlanSettlement", journal=books.name, session=2, currency="CNY")
+    books.run(COVER)
+    books.refusal("CONDITION_FAILED", plan.prepare)
+    books.send(books.client.ask("PlanSettlement", journal=books.name, session=2, currency="CNY").prepare)
 
 
 def the_commands_of_journal_check_mend_a_journal(books):
@@ -339,6 +368,8 @@ STORIES = [
     only_a_mistyped_cut_off_needs_an_override,
     a_cut_file_and_a_preview_take_nothing,
     a_mistyped_sender_and_old_results_of_formulas_move_nothing,
+    the_money_of_a_settlement_repays_no_debt,
+    a_plan_with_more_payees_than_conditions_notices_a_default,
     the_commands_of_journal_check_mend_a_journal,
 ]
 SITUATIONS = [a_cover_comes_before_final, a_retracted_final_is_sent_again, a_payee_is_in_default]

@@ -205,6 +205,9 @@ def restore(original: Named, dir: Path) -> None:
         dry(j, *prepare, "again", "--sent", "rtgs1", "--last-sent", 2)
         j.tercet(*prepare, "again", "--sent", "rtgs1", "--last-sent", 2)
         assert j.instructed("again") == {"A": 500_00, "B": -500_07, "C": 7}
+        if j.node.levels().level >= 4:
+            risks = j.node.client.ask("PlanSettlement", journal=j.name, session=1).risks
+            assert any(risk.blocks and risk.kind == risk.RESTORED for risk in risks), risks
         j.tercet(*prepare, "rtgs1")
         assert j.files("rtgs1") == paid | j.files("again")
         j.refused("there is no instruction", "settle", "final", 1, "--reference", "R1", "--expect", "again")

@@ -133,8 +133,9 @@ pub fn describe_refusal(refusal: &Refusal) -> String {
         text.push_str(&format!(" ({})", facts.join(", ")));
     }
     if let Some(doubt) = refusal.metadata.get("doubt") {
+        text.push_str(if text.ends_with('?') { " If" } else { "; if" });
         text.push_str(&format!(
-            "; if it is meant, an operator can override that with --anyway={doubt} --reason TEXT"
+            " it is meant, an operator can override that with --anyway={doubt} --reason TEXT"
         ));
     } else if let Some(advice) = advice_for(refusal) {
         text = format!("{}; {advice}", text.trim_end_matches('.'));

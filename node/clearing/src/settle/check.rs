@@ -30,7 +30,7 @@ pub async fn check(context: Context<'_>, order: &Order) -> Result<Checked, Failu
     let attempts = Attempts::new(context);
     let books = Books::load_any(attempts.context(), &Order { session: 0, ..order.clone() }).await?;
     restored::recorded(&books).await?;
-    let Exposure { items: exposure, found } =
+    let Exposure { items: exposure, found, .. } =
         Exposure::read(&books, &books.sessions().await?, |_| true).await?;
     found.warn_of_doubts(books.host);
     Ok(Checked { journal: books.journal, exposure, suspects: found.risks.messages().collect() })

@@ -295,7 +295,11 @@ async fn shortfalls(
             );
         }
     }
-    task.conditions.same_debts(books, paid.keys().copied().chain(parts().filter_map(|part| part.agent())));
+    task.conditions.same_debts(
+        books,
+        &exposure,
+        paid.keys().copied().chain(parts().filter_map(|part| part.agent())),
+    );
     Ok(shortfalls)
 }
 

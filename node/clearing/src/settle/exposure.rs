@@ -2,6 +2,7 @@
 //!
 //! Invariant: each debt has one figure. Until others cover it, that is the bank's position, and afterwards what the record leaves unpaid.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -21,7 +22,7 @@ use crate::amounts::minor_units;
 use crate::failure::Failure;
 use crate::once;
 use crate::participants::Banks;
-use crate::records::{CLAIM, is_reserved_key};
+use crate::records::{CLAIM, is_reserved_key, settlement_key};
 
 /// Maximum number of settlements that are read concurrently.
 const SETTLEMENTS_IN_FLIGHT: usize = 16;
@@ -66,6 +67,10 @@ pub(super) struct Exposure {
     pub(super) items: Vec<Item>,
     /// What is wrong with the records that the amounts come from.
     pub(super) found: Findings,
+    /// The key of the next step of each record in which a debt is open, or can arise at once.
+    pub(super) next_steps: Vec<String>,
+    /// The other closed sessions and currencies with their stages, the newest first.
+    pub(super) others: Vec<(u32, String, Stage)>,
 }
 
 impl Exposure {
@@ -130,6 +135,7 @@ impl Exposure {
         }
         let settlements: Vec<_> = stream::iter(reads).buffered(SETTLEMENTS_IN_FLIGHT).try_collect().await?;
         let mut exposure = Self::of(&books.names, &settlements);
+        exposure.note_records(books, sessions, &settlements);
         for (account, claim) in books
             .internal
             .iter()
@@ -142,6 +148,32 @@ impl Exposure {
         }
         exposure.items.retain(|item| item.net != 0);
         Ok(exposure)
+    }
+
+    /// Notes how far the records had come when they were read.
+    fn note_records(&mut self, books: &Books<'_>, sessions: &[v1::Session], read: &[Settlement]) {
+        let mut live = BTreeSet::new();
+        for Settlement { session, currency, record, .. } in read {
+            if stage_in(session, currency) == Stage::Prepared || !record.defaulters().is_empty() {
+                self.next_steps.push(settlement_key(session.number, currency, &record.next_step()));
+                live.insert((session.number, currency));
+            }
+        }
+        for session in sessions.iter().rev().filter(|session| session.closed) {
+            for v1::Currency { code, .. } in &books.journal.currencies {
+                if !live.contains(&(session.number, code)) {
+                    self.others.push((session.number, code.clone(), stage_in(session, code)));
+                }
+            }
+        }
+    }
+
+    /// Takes in a settlement that is not in the journal yet.
+    pub(super) fn add(&mut self, names: &Banks, settlement: &Settlement) {
+        let subject = (settlement.session.number, settlement.currency.as_str());
+        self.items.retain(|item| (item.session, item.currency.as_str()) != subject);
+        self.items.extend(Self::of(names, std::slice::from_ref(settlement)).items);
+        self.items.sort_by(|one, other| one.participant.cmp(&other.participant));
     }
 
     /// Takes in what operators have written off on a claim account by hand, and warns if the account still shows another figure.

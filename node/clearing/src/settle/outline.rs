@@ -44,8 +44,9 @@ pub async fn outline(
     let (record, stage) =
         (load::read(books, &books.session, currency).await?, stage_in(&books.session, currency));
     let (mut risks, mut prepare, mut finalise) = (Vec::new(), None, None);
+    let mut exposure = Exposure::default();
     if stage != Stage::Final {
-        let exposure = Exposure::load(books, &sessions).await?;
+        exposure = Exposure::load(books, &sessions).await?;
         risks.extend(
             prepare::assess(books, (&sessions, &exposure), (currency, &record, &nets), false)
                 .await?
@@ -68,7 +69,8 @@ pub async fn outline(
     }
     if stage == Stage::Unspecified {
         let entries = vec![prepare::new_entry(books, currency, &record.terms).await?];
-        prepare = Some(geo::request(journal, entries, prepare::conditions(books, currency, &record)?, class));
+        let conditions = prepare::conditions(books, &exposure, currency, &record)?;
+        prepare = Some(geo::request(journal, entries, conditions, class));
     } else if stage == Stage::Prepared {
         risks.extend(of_final(books, &sessions, (currency, &record), reference)?.into_proto());
     }
@@ -86,6 +88,13 @@ pub async fn outline(
     risks.extend(of_programs(books, (currency, &record), &nets).await?.into_proto());
     if books.journal.production {
         add_waivers(books, currency, &mut risks).await?;
+    }
+    // No waiver makes it right to move the nets in full.
+    if stage == Stage::Prepared && !record.terms.sent.is_empty() {
+        let mut found = Findings::default();
+        let why = "instructions were sent before a restore, so only the difference has to move: `tercet settle prepare` writes it";
+        found.risks.add(Cause::Restored, why.to_owned());
+        risks.extend(found.into_proto());
     }
     let positions = books.by_participant(currency)?;
     let sum = |sign: i128| positions.values().map(|net| (sign * net).max(0)).sum::<i128>().to_string();

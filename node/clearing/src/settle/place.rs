@@ -15,6 +15,7 @@ use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, balance_of};
 use super::claims::{claim_account, note};
+use super::exposure::Exposure;
 use super::findings::accept;
 use super::load::SKIPPED;
 use super::record::{Record, Step};
@@ -23,6 +24,7 @@ use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo};
 use crate::once;
 use crate::overrides::Finding;
+use crate::records::settlement_key;
 
 /// Maximum number of times that a step is planned.
 const ATTEMPTS: usize = 20;
@@ -53,14 +55,35 @@ impl Conditions {
         }));
     }
 
-    /// These banks have neither defaulted nor repaid, in any session or currency.
-    pub(super) fn same_debts<'a>(&mut self, books: &Books<'_>, banks: impl Iterator<Item = &'a str>) {
+    /// These banks have neither defaulted nor repaid, in any session or currency. Add it last, because it may fill the request.
+    pub(super) fn same_debts<'a>(
+        &mut self,
+        books: &Books<'_>,
+        exposure: &Exposure,
+        banks: impl Iterator<Item = &'a str>,
+    ) {
         let accounts = banks.collect::<BTreeSet<_>>().into_iter().map(claim_account);
+        let (declared, others): (Vec<_>, Vec<_>) =
+            accounts.partition(|account| books.internal.contains_key(account));
+        let needed = (declared.len() + others.len()) * books.journal.currencies.len();
+        if self.0.len() + needed > MAX_CONDITIONS {
+            // Only a step of some record begins a debt. So these say more than is needed, but their number does not grow with the banks.
+            self.0.extend(exposure.next_steps.iter().cloned().map(Kind::KeyUnused));
+            self.same_claims(books, &declared);
+            self.no_other_steps(exposure);
+            return;
+        }
+        self.same_claims(books, &declared);
         // Where accounts need no declaration, a writer can post to a claim that no cover has declared, and must not block a step by that.
-        let is_declared_first = books.journal.accounts() == v1::AccountsRule::Declared;
-        for account in accounts.filter(|account| is_declared_first || books.internal.contains_key(account)) {
+        if books.journal.accounts() == v1::AccountsRule::Declared {
+            self.same_claims(books, &others);
+        }
+    }
+
+    fn same_claims(&mut self, books: &Books<'_>, accounts: &[String]) {
+        for account in accounts {
             for v1::Currency { code, .. } in &books.journal.currencies {
-                let row = books.internal.get(&account).and_then(|claim| balance_of(claim, code));
+                let row = books.internal.get(account).and_then(|claim| balance_of(claim, code));
                 let (debits, credits) =
                     row.map(|row| (row.debits.clone(), row.credits.clone())).unwrap_or_default();
                 self.0.push(Kind::AccountUnchanged(AccountUnchanged {
@@ -73,7 +96,20 @@ impl Conditions {
         }
     }
 
-    /// With thousands of banks, those that were added last are left out. They only guard warnings.
+    /// No settled session has been retracted, and no unprepared one has got a step.
+    fn no_other_steps(&mut self, exposure: &Exposure) {
+        let first_step = Record::default().next_step();
+        for (session, currency, stage) in exposure.others.iter().take(MAX_CONDITIONS) {
+            self.0.push(if *stage == Stage::Final {
+                let currency = currency.clone();
+                Kind::SettlementAt(SettlementAt { session: *session, currency, stage: Stage::Final.into() })
+            } else {
+                Kind::KeyUnused(settlement_key(*session, currency, &first_step))
+            });
+        }
+    }
+
+    /// If they are too many, those about the oldest sessions are left out.
     pub(super) fn into_proto(self, books: &Books<'_>) -> Vec<v1::Condition> {
         let most = if books.has_level(level::CLEARING_RULES) { MAX_CONDITIONS } else { 0 };
         self.0.into_iter().take(most).map(|kind| v1::Condition { kind: Some(kind) }).collect()

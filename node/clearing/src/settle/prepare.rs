@@ -15,7 +15,7 @@ use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, refused, stage_in};
 use super::doubts::{of_payouts, of_value_date};
-use super::exposure::Exposure;
+use super::exposure::{Exposure, Settlement};
 use super::findings::{Findings, List, accept, name_step};
 use super::instructions::{File, Out, instructions};
 use super::load::load;
@@ -96,7 +96,8 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
     for (currency, mut record, doubts) in planned {
         let replayed = record.prepared.is_some();
         if !order.dry_run {
-            record = place(&books, &currency, record).await.map_err(|failure| after(&done, failure))?;
+            record =
+                place(&books, &exposure, &currency, record).await.map_err(|failure| after(&done, failure))?;
         }
         if replayed {
             books.host.warn(&format!(
@@ -171,31 +172,48 @@ pub(super) fn step_name(books: &Books<'_>, currency: &str) -> String {
     name_step(books, "PREPARED", currency)
 }
 
-/// The blocking risks of new PREPARED entries, for the leader of a production journal.
+/// The blocking risks of new PREPARED entries, for the leader of a production journal. Each is judged as if those before it were booked.
 pub async fn assess_prepared(
     context: Context<'_>,
     journal: &str,
     entries: &[v1::Entry],
 ) -> Result<Vec<Finding>, Failure> {
-    let mut findings = Vec::new();
+    let (mut findings, mut earlier) = (Vec::new(), Vec::<Settlement>::new());
     for entry in entries {
         let Some(Body::Settlement(body)) = &entry.body else { continue };
         let order =
             Order { journal: journal.to_owned(), session: body.session, dry_run: true, ..Order::default() };
         let books = &Books::load(context, &order).await?;
         let currency = &books.currency(Some(&body.currency))?;
-        let record = Record::planned(Terms::of(&v1::StoredEntry {
+        let mut record = Record::planned(Terms::of(&v1::StoredEntry {
             entry: Some(entry.clone()),
             ..Default::default()
         })?);
         let nets = books.to_cancel(currency).await?;
-        let sessions = books.sessions().await?;
-        let exposure = Exposure::load(books, &sessions).await?;
+        let mut sessions = books.sessions().await?;
+        let mut exposure = Exposure::load(books, &sessions).await?;
+        for other in &earlier {
+            exposure.add(&books.names, other);
+            if let Some(session) = sessions.iter_mut().find(|it| it.number == other.session.number) {
+                session.settlements.extend(other.record.settlement.clone());
+            }
+        }
         let is_date_given = record.terms.value_date.is_some();
         let mut risks =
             assess(books, (&sessions, &exposure), (currency, &record, &nets), is_date_given).await?.risks;
         add_risk_of_restore(books, &mut risks).await?;
         findings.extend(risks.by_doubt(&step_name(books, currency)));
+        record.settlement = Some(v1::SessionSettlement {
+            currency: currency.clone(),
+            stage: Stage::Prepared.into(),
+            ..Default::default()
+        });
+        earlier.push(Settlement {
+            session: books.session.clone(),
+            currency: currency.clone(),
+            positions: books.by_participant(currency)?,
+            record,
+        });
     }
     Ok(findings)
 }
@@ -221,11 +239,12 @@ fn payees(nets: &Nets) -> impl Iterator<Item = &str> {
 /// The conditions of a new PREPARED: nobody whom it pays has defaulted since `books` were read.
 pub(super) fn conditions(
     books: &Books<'_>,
+    exposure: &Exposure,
     currency: &str,
     record: &Record,
 ) -> Result<Vec<v1::Condition>, Failure> {
     let mut conditions = Conditions::default();
-    conditions.same_debts(books, payees(&left_of(books, currency, record)?));
+    conditions.same_debts(books, exposure, payees(&left_of(books, currency, record)?));
     Ok(conditions.into_proto(books))
 }
 
@@ -339,7 +358,12 @@ fn ensure_agreed(
 }
 
 /// Appends PREPARED as class geo, and returns the record. One that exists is sent again, because only its receipt shows where it is placed.
-async fn place(books: &Books<'_>, currency: &str, planned: Record) -> Result<Record, Failure> {
+async fn place(
+    books: &Books<'_>,
+    exposure: &Exposure,
+    currency: &str,
+    planned: Record,
+) -> Result<Record, Failure> {
     let (client, journal) = (books.client, &books.journal.name);
     let step = step_name(books, currency);
     let anyway = may_stay_in_city(books, &step).await?;
@@ -348,8 +372,11 @@ async fn place(books: &Books<'_>, currency: &str, planned: Record) -> Result<Rec
         None => {
             record_restore_waiver(books, &step).await?;
             // With a bare `--anyway`, no default would stop it.
-            let conditions =
-                if books.overrides.all { Vec::new() } else { conditions(books, currency, &planned)? };
+            let conditions = if books.overrides.all {
+                Vec::new()
+            } else {
+                conditions(books, exposure, currency, &planned)?
+            };
             append_all_geo(
                 client,
                 journal,

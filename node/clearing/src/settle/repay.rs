@@ -251,7 +251,9 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
     let sessions = books.sessions().await?;
     let settles = |one: &v1::SessionSettlement| plain(&one.reference) == plain(&repay.reference);
     if let Some(settled) = sessions.iter().find(|session| session.settlements.iter().any(settles)) {
-        found.doubts.push(format!(
+        // That money is spent, and a repayment's instruction cannot be taken back.
+        let list = if books.journal.production { &mut found.risks } else { &mut found.doubts };
+        list.push(format!(
             "{} is the reference of the settlement of session {}",
             quote(&repay.reference),
             settled.number
@@ -277,7 +279,7 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
     let nets = repay.nets();
     let payees = || nets.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str());
     of_payouts(books, &exposure, (payees(), currency, &repay.value_date), found);
-    task.conditions.same_debts(books, payees().chain([repay.bank.as_str()]));
+    task.conditions.same_debts(books, &exposure, payees().chain([repay.bank.as_str()]));
     Ok(repay)
 }
 

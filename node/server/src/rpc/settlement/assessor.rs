@@ -16,7 +16,7 @@ use tercet_proto::v1;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{Local, off_the_workers};
+use super::{Local, PLANS, off_the_workers};
 use crate::node::Node;
 use crate::requests::Caller;
 use crate::requests::asker::Asker;
@@ -79,6 +79,7 @@ impl Assessor {
         if let Some(node) = self.node.upgrade() {
             let local = Local { node: &node, asker: Asker { caller: Caller::default(), connection: None } };
             let context = Context { journals: &local, host: &local };
+            let _turn = PLANS.acquire().await;
             let assessed =
                 off_the_workers(settle::assess_prepared(context, &job.journal, &job.entries)).await;
             job.result.send_replace(Some(assessed));
