@@ -166,7 +166,7 @@ impl Client {
         let combines = self.combines && self.approval.is_none() && is_quick(&request, bytes);
         let lane = if combines { self.shared.lanes.lane_of(&request, now) } else { None };
         let v1::AppendRequest { journal, entries, brief_receipts, .. } = request;
-        let asked = Asked::new(entries.into_iter().map(|entry| entry.key), brief_receipts);
+        let asked = Asked::new(entries, brief_receipts);
         let mut failed = None;
         if let Some((lane, true)) = &lane {
             let (wake, turn) = oneshot::channel();

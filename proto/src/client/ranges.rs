@@ -2,7 +2,7 @@
 //!
 //! Invariant: a read backwards has no gap, and shows one history, or it ends with an error.
 
-use futures::{TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 
 use super::pages::read_of;
 use super::{Client, ClientError, EntryStream, ledger};
@@ -13,6 +13,19 @@ use crate::v1;
 
 /// Number of entries that a read backwards fetches at once.
 const WINDOW: u64 = 256;
+
+impl v1::GetRangeRequest {
+    /// Checks an entry that was read by the seqs of this span. A takeover may have put another one there meanwhile.
+    #[doc(hidden)]
+    pub fn ensure_within(&self, stored: &v1::StoredEntry) -> Result<(), ClientError> {
+        let at = stored.recorded_at_us;
+        if self.since_us.is_none_or(|since| since <= at) && self.until_us.is_none_or(|until| at < until) {
+            return Ok(());
+        }
+        let why = format!("seq {} has been replaced during the read: begin again", stored.seq);
+        Err(ClientError::Refused(Refusal::new(Reason::HistoryForked, "", why)))
+    }
+}
 
 impl Client {
     /// The seqs of the entries that were recorded in a span of time. Needs level 5.
@@ -41,7 +54,11 @@ impl Client {
             consistency: request.consistency,
             ..Default::default()
         };
-        Ok(if newest_first { self.read_backwards(read) } else { self.read(read) })
+        let entries = if newest_first { self.read_backwards(read) } else { self.read(read) };
+        let span = request.clone();
+        Ok(Box::pin(
+            entries.map(move |stored| stored.and_then(|stored| span.ensure_within(&stored).map(|()| stored))),
+        ))
     }
 
     /// The entries from `to_seq`, which must exist, down to `from_seq`. The request has no `after_chain_hash`.
@@ -88,4 +105,19 @@ impl Backwards {
 
 fn follows(older: &v1::StoredEntry, newer: &v1::StoredEntry) -> bool {
     sha256(&[&older.chain_hash[..], &newer.entry_hash[..]].concat())[..] == newer.chain_hash[..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_span_has_its_beginning_and_lacks_its_end() {
+        let span = v1::GetRangeRequest { since_us: Some(5), until_us: Some(7), ..Default::default() };
+        for (recorded_at_us, expected) in [(4, false), (5, true), (6, true), (7, false)] {
+            let stored = v1::StoredEntry { recorded_at_us, ..Default::default() };
+            assert_eq!(span.ensure_within(&stored).is_ok(), expected, "{recorded_at_us}");
+            assert!(v1::GetRangeRequest::default().ensure_within(&stored).is_ok());
+        }
+    }
 }

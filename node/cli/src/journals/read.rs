@@ -137,16 +137,19 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+fn span_of(args: &ReadArgs) -> v1::GetRangeRequest {
+    v1::GetRangeRequest {
+        journal: args.journal.clone(),
+        since_us: args.since,
+        until_us: args.until,
+        consistency: consistency(args.local).into(),
+    }
+}
+
 /// The first and the last seq that the bounds of seq, time and class leave. The last is lower if they leave nothing.
 async fn selected_seqs(client: &Client, args: &ReadArgs) -> Result<(u64, u64), Failure> {
     let (first, mut last) = if args.since.is_some() || args.until.is_some() {
-        let span = v1::GetRangeRequest {
-            journal: args.journal.clone(),
-            since_us: args.since,
-            until_us: args.until,
-            consistency: consistency(args.local).into(),
-        };
-        let range = client.get_range(&span).await?;
+        let range = client.get_range(&span_of(args)).await?;
         (range.first_seq, (range.first_seq + range.count).saturating_sub(1))
     } else {
         let journal = client.get_journal(&args.journal, consistency(args.local)).await?;
@@ -176,7 +179,11 @@ async fn read_selection(client: &Client, args: &ReadArgs, request: v1::ReadReque
     } else {
         client.read_chunks(v1::ReadRequest { from_seq: first, to_seq: first + further, ..request })
     };
-    write_entries(chunks).await.map(drop)
+    let span = span_of(args);
+    let checked = chunks.map(move |chunk| {
+        chunk.and_then(|chunk| chunk.iter().try_for_each(|stored| span.ensure_within(stored)).map(|()| chunk))
+    });
+    write_entries(Box::pin(checked)).await.map(drop)
 }
 
 /// Writes what every site holds, and tells what is left out. Returns the seq of the last entry.

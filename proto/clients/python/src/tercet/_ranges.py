@@ -17,6 +17,8 @@ WINDOW = 256
 def microseconds(moment: datetime | None) -> int | None:
     if moment is None:
         return None
+    if not isinstance(moment, datetime):
+        raise TypeError(f"a time must be a datetime with a zone, and not {type(moment).__name__}")
     if moment.utcoffset() is None:
         raise ValueError("a time without a zone is ambiguous: give it a tzinfo")
     return (moment - datetime(1970, 1, 1, tzinfo=timezone.utc)) // timedelta(microseconds=1)
