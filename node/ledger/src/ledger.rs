@@ -869,6 +869,16 @@ impl Ledger {
         self.journal(journal).map_or(Ok(None), |journal| journal.session(number, &self.keys))
     }
 
+    /// [`Ledger::session`] without the positions.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    #[doc(hidden)]
+    pub fn session_header(&self, journal: &str, number: u32) -> Result<Option<Session>, LedgerError> {
+        self.ensure_whole()?;
+        self.journal(journal).map_or(Ok(None), |journal| journal.session_header(number, &self.keys))
+    }
+
     /// What reversals and returns have undone of an entry with these postings.
     ///
     /// # Errors

@@ -65,6 +65,21 @@ impl Session {
         Self { number, date, round, is_closed: false, entries: 0, refused: 0 }
     }
 
+    /// Reads the beginning of a stored [`SessionRecord`].
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
+        let number = reader.u32("")?;
+        let date = BusinessDate::from_number(reader.u32("")?)?;
+        let round = reader.u32("")?;
+        let is_closed = match reader.u8("")? {
+            0 => false,
+            1 => true,
+            _ => return Err(CanonicalError::Invalid { what: "session" }),
+        };
+        let entries = reader.u64("")?;
+        let refused = reader.u64("")?;
+        Ok(Self { number, date, round, is_closed, entries, refused })
+    }
+
     /// Converts it into a message.
     #[must_use]
     pub fn to_proto(&self) -> v1::Session {
@@ -343,9 +358,13 @@ impl Days {
     /// The open session, or the late one, if it has this number. 0: the open one.
     pub(super) fn open_record(&self, number: u32, names: &Names) -> Option<SessionRecord> {
         let sessions = self.sessions.as_ref()?;
-        let mut running = std::iter::once(&sessions.open).chain(&sessions.late);
-        let found = running.find(|running| number == 0 || running.session.number == number)?;
-        Some(found.record(sessions.currencies, names))
+        Some(sessions.running(number)?.record(sessions.currencies, names))
+    }
+
+    /// A session without its positions, if it is open, or no checkpoint has stored it yet.
+    pub(super) fn header(&self, number: u32) -> Option<Session> {
+        let open = self.sessions.as_ref()?.running(number).map(|running| running.session);
+        open.or_else(|| self.closed.peek(number.into()).map(|record| record.session))
     }
 
     /// The number of the newest session. 0: the journal has none.
@@ -387,6 +406,12 @@ impl Days {
 }
 
 impl Sessions {
+    fn running(&self, number: u32) -> Option<&Running> {
+        std::iter::once(&self.open)
+            .chain(&self.late)
+            .find(|running| number == 0 || running.session.number == number)
+    }
+
     fn closes(&self, number: u32) -> Option<(Booking, Option<DayChange>)> {
         if number == self.open.session.number {
             return Some((self.open.booking(false), Some(DayChange::CloseOpen)));
@@ -439,16 +464,7 @@ impl Stored for SessionRecord {
 
     fn decode(value: &[u8]) -> Result<Self, LedgerError> {
         store::read_all(value, "session", |reader: &mut Reader<'_>| {
-            let number = reader.u32("")?;
-            let date = BusinessDate::from_number(reader.u32("")?)?;
-            let round = reader.u32("")?;
-            let is_closed = match reader.u8("")? {
-                0 => false,
-                1 => true,
-                _ => return Err(CanonicalError::Invalid { what: "session" }),
-            };
-            let (entries, refused) = (reader.u64("")?, reader.u64("")?);
-            let session = Session { number, date, round, is_closed, entries, refused };
+            let session = Session::read(reader)?;
             let row = |reader: &mut Reader<'_>| {
                 let (participant, currency) = (reader.short_text("")?.into(), reader.array("")?);
                 let mut sum = || reader.array("").map(u128::from_le_bytes);

@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tercet_proto::canonical::{BusinessDate, CreationRecord, CurrencySpec, Hash, JournalSettings, sha256};
+use tercet_proto::canonical::{
+    BusinessDate, CreationRecord, CurrencySpec, Hash, JournalSettings, Reader, sha256,
+};
 use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNT_BYTES, MAX_ACCOUNTS};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
@@ -16,7 +18,7 @@ use super::balances::{
     Available, AvailablePage, BalanceLog, BalancePage, BalanceRow, BalanceSnapshot, Balances, Line,
     SnapshotPage,
 };
-use super::days::{Days, Names, SessionRecord};
+use super::days::{Days, Names, Session, SessionRecord};
 use super::facts::Fact;
 use super::fates::Fate;
 use super::hold_rows::HoldRows;
@@ -389,6 +391,17 @@ impl Journal {
             Some(open) => Ok(Some(open)),
             None => self.kept(&self.days.closed, (TAG_SESSION, number.into()), keys),
         }
+    }
+
+    /// The same without the positions, which are neither copied nor decoded.
+    pub(super) fn session_header(&self, number: u32, keys: &Keys) -> Result<Option<Session>, LedgerError> {
+        if let Some(session) = self.days.header(number) {
+            return Ok(Some(session));
+        }
+        let stored = keys.fact(Fact { tag: TAG_SESSION, journal: self.id, number: number.into() })?;
+        stored
+            .map(|value| Session::read(&mut Reader::new(&value)).map_err(|_| LedgerError::Corrupt("session")))
+            .transpose()
     }
 
     /// A key of this journal in the index.

@@ -55,11 +55,15 @@ impl<V: Stored> Kept<V> {
         number: u64,
         stored: impl FnOnce() -> Result<Option<Vec<u8>>, LedgerError>,
     ) -> Result<Option<V>, LedgerError> {
-        let frozen = || self.frozen.as_ref().and_then(|frozen| frozen.get(&number));
-        match self.hot.get(&number).or_else(frozen) {
+        match self.peek(number) {
             Some(value) => Ok(Some(value.clone())),
             None => stored()?.map(|value| V::decode(&value)).transpose(),
         }
+    }
+
+    /// The value of a number, if it is in memory.
+    pub(super) fn peek(&self, number: u64) -> Option<&V> {
+        self.hot.get(&number).or_else(|| self.frozen.as_ref()?.get(&number))
     }
 
     /// Sets a value. Returns what [`Kept::put_back`] needs.

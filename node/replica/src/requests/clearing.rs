@@ -16,7 +16,7 @@ use super::page::{Pages, ROWS_LOOKED_AT};
 use super::read::{page_size, read_state};
 use super::{Forward, refuse};
 use crate::doors::Held;
-use crate::ledger::{Account, Journal, Ledger, PositionRow, SessionRecord};
+use crate::ledger::{Account, Journal, Ledger, PositionRow, Session, SessionRecord};
 use crate::replica::Replica;
 
 /// Memory for one account without its balances, or one session.
@@ -155,28 +155,20 @@ pub async fn list_holds<W: Forward>(
     read_state((replica, way, asker), request, asked, show).await
 }
 
-fn session_of(
-    ledger: &Ledger,
-    journal: &Journal,
-    (field, number): (&str, u32),
-) -> Result<SessionRecord, Refusal> {
+/// The session that a look-up has `found`, or why there is none.
+fn known_session<T>(journal: &Journal, (field, number): (&str, u32), found: Option<T>) -> Result<T, Refusal> {
     if !journal.settings().rules.has_sessions {
         return Err(Refusal::new(Reason::SessionsUnused, "journal", Reason::SessionsUnused.describe()));
     }
-    let found = ledger.session(journal.name(), number)?;
     found.ok_or_else(|| {
         let why = format!("journal {} has no session {number} yet", quote(journal.name()));
         Refusal::new(Reason::SessionNotFound, field, why)
     })
 }
 
-fn session_message(
-    ledger: &Ledger,
-    journal: &Journal,
-    record: &SessionRecord,
-) -> Result<v1::Session, Refusal> {
-    let settlements = ledger.settlements(journal.name(), record.session.number)?;
-    Ok(v1::Session { settlements, ..record.session.to_proto() })
+fn session_message(ledger: &Ledger, journal: &Journal, session: &Session) -> Result<v1::Session, Refusal> {
+    let settlements = ledger.settlements(journal.name(), session.number)?;
+    Ok(v1::Session { settlements, ..session.to_proto() })
 }
 
 /// GetSession.
@@ -191,7 +183,8 @@ pub async fn get_session<W: Forward>(
 ) -> Answered<v1::Session, W::Refused> {
     let number = request.number;
     let show = move |ledger: &Ledger, journal: &Journal| {
-        session_message(ledger, journal, &session_of(ledger, journal, ("number", number))?)
+        let found = ledger.session_header(journal.name(), number)?;
+        session_message(ledger, journal, &known_session(journal, ("number", number), found)?)
     };
     let asked = (request.journal.as_str(), request.consistency, RECORD_BYTES);
     read_state((replica, way, asker), request, asked, show).await
@@ -223,6 +216,8 @@ pub async fn list_sessions<W: Forward>(
 ) -> Answered<v1::ListSessionsResponse, W::Refused> {
     /// Maximum number of sessions that are read while the ledger is locked.
     const LOOKED_AT: u32 = 64;
+    /// A page ends with the session that brings the positions which were read to this number.
+    const POSITIONS_LOOKED_AT: usize = 20_000;
     replica.ensure_level(crate::level::CLEARING_RULES, "").map_err(refuse)?;
     let after: u32 = match request.page_token.as_str() {
         "" => 0,
@@ -232,15 +227,23 @@ pub async fn list_sessions<W: Forward>(
     };
     let show = move |ledger: &Ledger, journal: &Journal| {
         // A late session has the number after the open one.
-        let newest = session_of(ledger, journal, ("journal", 0))?.session.number.saturating_add(1);
-        let (last, mut sessions) = (newest.min(after.saturating_add(LOOKED_AT)), Vec::new());
-        for number in after.saturating_add(1)..=last {
+        let open = known_session(journal, ("journal", 0), ledger.session_header(journal.name(), 0)?)?;
+        let newest = open.number.saturating_add(1);
+        let mut sessions = Vec::new();
+        let mut last = after;
+        let mut positions = 0;
+        for number in after.saturating_add(1)..=newest.min(after.saturating_add(LOOKED_AT)) {
+            if positions >= POSITIONS_LOOKED_AT {
+                break;
+            }
+            last = number;
             let Some(record) =
                 ledger.session(journal.name(), number)?.filter(|record| record.session.is_closed)
             else {
                 continue;
             };
-            let session = session_message(ledger, journal, &record)?;
+            positions += record.positions.len();
+            let session = session_message(ledger, journal, &record.session)?;
             let currencies = unsettled_currencies(&record, &session.settlements);
             sessions.extend(
                 (!currencies.is_empty())
@@ -295,7 +298,7 @@ pub async fn get_positions<W: Forward>(
             let why = format!("it is of session {number}, and not of {}", asked.session);
             return Err(Refusal::new(Reason::PageTokenInvalid, "page_token", why));
         }
-        let record = session_of(ledger, journal, ("session", number))?;
+        let record = known_session(journal, ("session", number), ledger.session(journal.name(), number)?)?;
         let cursor = |row: &PositionRow| {
             format!(
                 "{}\0{}\0{}",
@@ -312,7 +315,7 @@ pub async fn get_positions<W: Forward>(
         let restored = ledger.reborn_at().map(|index| ledger.head_at(journal.name(), index)).transpose()?;
         Ok(v1::GetPositionsResponse {
             restored_seq: restored.flatten().map(|head| head.seq),
-            session: Some(session_message(ledger, journal, &record)?),
+            session: Some(session_message(ledger, journal, &record.session)?),
             positions: page.into_iter().map(position).collect(),
             next_page_token: next.unwrap_or_default(),
             as_of_seq: journal.head().seq,

@@ -148,7 +148,7 @@ impl Reader<'_> {
         let (mut facts, balances, open) = {
             let ledger = self.group.state().ledger();
             let Some(journal) = ledger.journal(self.name) else { return Ok(None) };
-            let open = ledger.session(self.name, 0)?.map(|record| record.session);
+            let open = ledger.session_header(self.name, 0)?;
             let facts = Facts {
                 name: journal.name().clone(),
                 date: journal.business_date(),
@@ -257,7 +257,7 @@ impl Reader<'_> {
             {
                 return Ok(Some(at_us));
             }
-            ledger.session(self.name, number.saturating_sub(1))?.map(|first| first.session.date)
+            ledger.session_header(self.name, number.saturating_sub(1))?.map(|first| first.date)
         };
         // The next cut-off has closed it.
         match next_date.filter(|date| *date < today) {
