@@ -4317,8 +4317,8 @@ pub struct DiskSpace {
 /// Something that the operators of a clearing house have to look at.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClearingAlarm {
-    /// "cap_nearly_used", "session_unsettled", "business_date_old", "hold_overdue", "hold_timeouts_suspended". With `serve --calendar`:
-    /// "session_end_missed", "cut_off_missed", "off_calendar", "calendar_ending", "calendar_run_out", "calendar_unreadable".
+    /// "cap_nearly_used", "session_unsettled", "business_date_old", "hold_overdue", "hold_timeouts_suspended", "delivery_stopped". With
+    /// `serve --calendar`: "session_end_missed", "cut_off_missed", "off_calendar", "calendar_ending", "calendar_run_out", "calendar_unreadable".
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// Empty: it is about the calendar.
