@@ -241,7 +241,7 @@ def the_money_of_a_settlement_repays_no_debt(books):
 
 
 def a_plan_with_more_payees_than_conditions_notices_a_default(books):
-    codes = "CNY AUD BRL CAD CHF CZK DKK EUR GBP HKD INR NOK PLN SEK SGD USD".split()
+    codes = ["CNY", "AUD", "BRL", "CAD", "CHF", "CZK", "DKK", "EUR", "GBP", "HKD", "INR", "NOK", "PLN", "SEK", "SGD", "USD"]
     currencies = [{"code": code} for code in codes]
     books.client.ask("CreateJournal", name=books.name, business_date=DAY, currencies=currencies, accounts="DECLARED", days="SESSIONS")
     # The defaulter is the last one by name.
