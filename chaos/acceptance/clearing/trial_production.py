@@ -94,21 +94,26 @@ def irreversible_steps_need_waivers(books):
     waive(books, "settled-by-hand", prepared(1))
     assert_booked_once(books, prepared(1))
 
-    waive(books, "skipped-days", cutoff(DAY, "2099-01-05"))
-    books.refusal("CONDITION_FAILED", cutoff(DAY, "2099-01-06"))
-    books.refusal("PERMISSION_DENIED", cutoff(DAY, "2099-01-05"), WRITER)
-    assert_booked_once(books, cutoff(DAY, "2099-01-05"))
-    books.date = "2099-01-05"
-    waive(books, "future-date", cutoff(books.date, "2099-01-06"))
-    assert_booked_once(books, cutoff(books.date, "2099-01-06"))
-    books.date = "2099-01-06"
+    waive(books, "skipped-days", cutoff(DAY, "2026-02-02"))
+    books.refusal("CONDITION_FAILED", cutoff(DAY, "2026-02-03"))
+    books.refusal("PERMISSION_DENIED", cutoff(DAY, "2026-02-02"), WRITER)
+    assert_booked_once(books, cutoff(DAY, "2026-02-02"))
+    books.date = "2026-02-02"
+    assert_booked_once(books, cutoff(books.date, "2026-02-03"))
+    books.date = "2026-02-03"
 
     day = eventually(lambda: books.client.ask("GetDay", journal=books.name, date=DAY)).day
     hashes = {"day_hash": day.day_hash, "previous_day_hash": day.previous_day_hash}
     seal = {"key": "seal", "kind": "DAY_SEAL", "business_date": DAY, "day_seal": {"date": DAY, **hashes}}
     waive(books, "unsettled", seal)
     assert_booked_once(books, seal)
-    assert books.waivers() == [{"author": OPERATOR, "reason": REASON}] * 4
+    assert books.waivers() == [{"author": OPERATOR, "reason": REASON}] * 3
+
+
+def a_date_that_has_not_begun_needs_a_waiver(books):
+    books.date = "2099-01-05"
+    waive(books.open(), "future-date", cutoff(books.date, "2099-01-06"))
+    assert_booked_once(books, cutoff(books.date, "2099-01-06"))
 
 
 def steps_in_one_request_are_judged_one_after_the_other(books):
@@ -313,7 +318,12 @@ class Program:
         return self.plan.stage == PREPARED and not (books.is_production and any(risk.blocks for risk in self.plan.risks))
 
     def prepare_without_an_answer(self):
-        assert self.books.answer(self.books.plan().prepare, timeout=2).HasField("refused")
+        request = self.books.plan().prepare
+        assert self.books.answer(request, timeout=2).HasField("refused")
+        # A leader that has missed the remote site refuses it at once. One that has not leaves it in the city, as this does.
+        if self.books.plan().stage != PREPARED:
+            request.durability_class = "CITY"
+            self.books.send(request)
         plan = self.books.plan()
         assert [risk.blocks for risk in risks(plan, "NOT_AT_REMOTE_SITE")] == [True] and plan.HasField("prepare"), plan
 
@@ -393,6 +403,7 @@ def trial(dir):
             books = Books(cluster, clients, method.lower(), method).open()
             payments_meet_the_rules(books)
             irreversible_steps_need_waivers(books)
+            a_date_that_has_not_begun_needs_a_waiver(Books(cluster, clients, f"early-{books.name}", method))
         for number, story in enumerate(STORIES):
             story(Books(cluster, clients, f"story{number}"))
 

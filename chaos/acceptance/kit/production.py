@@ -42,7 +42,7 @@ class Books:
         (self.dir / "shares.csv").write_text(f"participant,share\n{B},1\n{C},1\n")
 
     def create(self, **rules):
-        return self.client.ask("CreateJournal", name=self.name, business_date=DAY, currencies=[{"code": "CNY"}], **rules)
+        return self.client.ask("CreateJournal", name=self.name, business_date=self.date, currencies=[{"code": "CNY"}], **rules)
 
     def open(self, production=True):
         """A and B have a cap of 1,000.00, and C has no floor."""
