@@ -7,6 +7,7 @@ mod capacity;
 mod clearing;
 mod journal;
 mod measure;
+mod payments;
 mod report;
 mod requests;
 

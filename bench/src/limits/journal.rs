@@ -15,28 +15,18 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{self, AccountsRule, AppendRequest, Consistency, DaysRule, Entry, Receipt};
 
 use super::measure::Run;
-use crate::clearing::{NEXT_DATE, bank, cutoff, entry, journal, transfer};
+pub(super) use super::payments::{AMOUNT, payment};
+use crate::clearing::{NEXT_DATE, bank, cutoff, entry, journal};
 use crate::load::{BUSINESS_DATE, CURRENCY};
-use crate::switch::journal::uetr;
 
 /// Entries of a request that fills a journal.
 pub(super) const BATCH: usize = 8_000;
-pub(super) const AMOUNT: i64 = 100;
 /// Banks of a case that is not about their number.
 pub(super) const BANKS: usize = 100;
 
 pub(super) fn check<T: PartialEq + Debug + Copy>(what: &str, found: T, expected: T) -> Result<()> {
     ensure!(found == expected, "{what}: expected {expected:?}, found {found:?}");
     Ok(())
-}
-
-pub(super) fn payment(number: usize, banks: usize) -> Entry {
-    let references = Some(v1::References { uetr: uetr(number), ..Default::default() });
-    Entry {
-        postings: transfer(number, banks, AMOUNT),
-        references,
-        ..entry(format!("pay-{number}"), Kind::Payment)
-    }
 }
 
 pub(super) fn hold(number: usize) -> Entry {

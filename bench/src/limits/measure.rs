@@ -15,7 +15,7 @@ use tercet_proto::v1::ledger_client::LedgerClient;
 use tokio::sync::oneshot;
 use tonic::transport::{Channel, Endpoint};
 
-use super::journal::payment;
+use super::payments::payment;
 use crate::bed::Bed;
 use crate::clearing::{journal, request};
 use crate::machine::mebibytes;

@@ -19,6 +19,8 @@ const ROOMS: &[(&str, &[&str])] = &[
             "node/replica/src/requests/forward.rs",
             "node/replica/src/doors/visitor.rs",
             "bench/src/compare*",
+            // It makes calls that the client would split or combine, and chooses its own addresses.
+            "bench/src/limits*",
             "chaos/src/clients/gateway.rs",
         ],
     ),

@@ -10,6 +10,7 @@ pub(crate) mod restore;
 pub(crate) mod salvage;
 mod span;
 mod untested;
+mod zone;
 
 use std::path::Path;
 

@@ -7,6 +7,7 @@
 //! `background` writes checkpoints when they are due, `service` has the start and the end of a state, and `rows` exports and replaces it.
 
 mod background;
+mod flushes;
 mod rebuild;
 mod rows;
 mod service;
@@ -26,6 +27,7 @@ use tercet_storage::mutants::Mutant;
 use tokio::sync::watch as flush_watch;
 use tokio::time::Instant;
 
+pub use self::flushes::watch_flushes;
 use self::rebuild::Rebuild;
 pub use self::rows::{ExportError, Exported, replace_rows, table_name};
 use self::service::{IsCalledOff, Replay, Service};
@@ -94,22 +96,6 @@ type OnApplied = Box<dyn Fn(&Ledger) + Send + Sync>;
 /// The index key of a group's membership as of its checkpoint.
 pub(super) fn membership_key(group: u32) -> Vec<u8> {
     [b"raft-membership/".as_slice(), &group.to_be_bytes()].concat()
-}
-
-/// A channel for the highest flushed index of a group's log. Whoever waits for it also wakes when the log fails, because nothing is flushed any
-/// more then.
-#[must_use]
-pub fn watch_flushes(log: &SegmentLog) -> (Arc<flush_watch::Sender<u64>>, flush_watch::Receiver<u64>) {
-    let (tell, flushed) = flush_watch::channel(0);
-    let tell = Arc::new(tell);
-    // A weak reference, because the channel has to close when the group is gone.
-    let failed = Arc::downgrade(&tell);
-    log.on_failure(Box::new(move |_| {
-        if let Some(tell) = failed.upgrade() {
-            tell.send_modify(|_| ());
-        }
-    }));
-    (tell, flushed)
 }
 
 fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use tercet_proto::v1;
 
 use super::people::People;
-use super::plan::{LEADER_ZONE, zone_in_words};
 use super::span::{Span, duration};
+use super::zone::{LEADER_ZONE, zone_in_words};
 use crate::common::output::{Column, counted, table};
 
 /// The drill's own client appends, and remembers its answers, for the whole time.

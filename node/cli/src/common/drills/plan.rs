@@ -31,6 +31,7 @@ use time::{OffsetDateTime, Time, UtcOffset, Weekday};
 
 use super::external::External;
 pub(crate) use super::span::Span;
+use super::zone::{LEADER_ZONE, zone_in_words};
 use crate::common::exit::Failure;
 use crate::common::output::hex;
 use tercet_ledger::approval::DRILL;
@@ -39,12 +40,6 @@ use tercet_ledger::approval::DRILL;
 const FAULT_MAX: Duration = Duration::from_secs(600);
 /// With the drill's time and the number of an append, a name must fit into a key.
 const NAME_BYTES_MAX: usize = 32;
-/// In a step's `zone`, this stands for the zone that leads the probe's group when the step begins. No real zone can have this name.
-pub(crate) const LEADER_ZONE: &str = "@leader";
-
-pub(super) fn zone_in_words(zone: &str) -> String {
-    if zone == LEADER_ZONE { "the leader's zone".into() } else { format!("zone {zone}") }
-}
 
 /// A drill.
 #[derive(Debug, Clone, Deserialize)]

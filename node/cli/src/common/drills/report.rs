@@ -22,13 +22,13 @@ use super::people::People;
 use super::plan::{Drill, Mode, Targets};
 use super::salvage::{self, Salvage, State};
 use super::untested::NotTested;
+pub(crate) use super::untested::PASSED;
 use crate::common::checks::Check;
 use crate::common::exit::Failure;
 use crate::common::output::{Column, hex, printable, table};
 use crate::common::views;
 
 pub(crate) const FORMAT: u32 = 1;
-pub(crate) const PASSED: &str = "passed";
 const OBSERVED: &str = "observed: nothing was imposed";
 /// A picture shows this much before a step, and after its last mark.
 const MARGIN_MS: f64 = 500.0;

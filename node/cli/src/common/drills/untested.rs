@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::report::PASSED;
+/// The verdict of a drill that has met its targets.
+pub(crate) const PASSED: &str = "passed";
 
 /// For each target, why it was not tested. None: it was tested, or there is no such target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
