@@ -160,6 +160,12 @@ def failing_fund(node: Any, dir: Path) -> None:
     assert (+central.cash, -central.cash) == ({"C": 20}, {"B": 20}), central.cash
 
 
+def stops_a_program(j: Journal) -> bool:
+    """Whether the plan of session 1 blocks because of a restore."""
+    risks = j.node.client.ask("PlanSettlement", journal=j.name, session=1).risks
+    return any(risk.blocks and risk.kind == risk.RESTORED for risk in risks)
+
+
 def restore(original: Named, dir: Path) -> None:
     j, central, banks = (Journal(original["a1"], dir, "paid", named("A", "B", "C")), CentralBank(HOUSE, 0), Readers())
     backups = Backups(dir / "backups")
@@ -168,6 +174,7 @@ def restore(original: Named, dir: Path) -> None:
     covered.append(pay("A", "B", 100))
     covered.close(1)
     covered.tercet("settle", "prepare", 1, "--out", "rtgs")
+    assert not stops_a_program(covered)
     backups.take(original, original["a1"])
     j.append(pay("A", "B", 500_00), pay("C", "B", 7))
     j.close(1)
@@ -205,9 +212,7 @@ def restore(original: Named, dir: Path) -> None:
         dry(j, *prepare, "again", "--sent", "rtgs1", "--last-sent", 2)
         j.tercet(*prepare, "again", "--sent", "rtgs1", "--last-sent", 2)
         assert j.instructed("again") == {"A": 500_00, "B": -500_07, "C": 7}
-        if j.node.levels().level >= 4:
-            risks = j.node.client.ask("PlanSettlement", journal=j.name, session=1).risks
-            assert any(risk.blocks and risk.kind == risk.RESTORED for risk in risks), risks
+        assert stops_a_program(j)
         j.tercet(*prepare, "rtgs1")
         assert j.files("rtgs1") == paid | j.files("again")
         j.refused("there is no instruction", "settle", "final", 1, "--reference", "R1", "--expect", "again")

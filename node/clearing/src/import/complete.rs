@@ -51,7 +51,7 @@ pub(super) fn check_marker(path: &Path, before: Option<Stamp>, is_production: bo
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime};
+    use std::time::Duration;
 
     use super::*;
 
@@ -80,7 +80,8 @@ mod tests {
     fn a_production_journal_takes_no_old_marker_that_was_only_copied_or_given_other_rights() {
         let folder = tempfile::tempdir().unwrap();
         let (path, marker) = (folder.path().join("a.csv"), folder.path().join("a.csv.done"));
-        let (now, day) = (SystemTime::now(), Duration::from_hours(24));
+        let now = folder.path().metadata().unwrap().modified().unwrap();
+        let day = Duration::from_hours(24);
         for (written, marked, expected) in
             [(now - day, now - day, true), (now, now - day, false), (now + 2 * day, now + day, true)]
         {

@@ -222,7 +222,7 @@ fn the_overview_says_each_state_in_a_sentence() {
             "warn",
             &[
                 "<strong>Node a2 is behind.</strong>",
-                "class=\"behind\" data-to=\"a2\"",
+                "behind\" data-to=\"a2\"",
                 "Losing datacenter b, or any 2 of the nodes a1, b1, b2 and c1, would stop payments.",
             ],
             &["节点 a2 日志落后。"],

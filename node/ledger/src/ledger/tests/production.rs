@@ -128,7 +128,7 @@ fn the_amendment_has_one_encoding() {
     encode_entry(&EntryView::parse(&bytes).unwrap().0.to_proto(), &mut again).unwrap();
     assert_eq!(again, bytes);
     let rules_at = bytes.len() - 7;
-    for (rules, edition) in [(0x27, 0), (0x27, 2), (0x26, 1), (0x25, 1), (0x23, 1), (0x67, 1)] {
+    for (rules, edition) in [(0x27, 0), (0x27, 2), (0x26, 1), (0x25, 1), (0x23, 1), (0xa7, 1)] {
         bytes[rules_at] = rules;
         bytes[rules_at + 2] = edition;
         assert!(EntryView::parse(&bytes).is_err(), "{rules:#x}, edition {edition}");
