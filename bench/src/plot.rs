@@ -366,7 +366,7 @@ mod tests {
         assert!(plot(Shape::Lines, true, &[]).svg().is_err());
     }
 
-    /// Regression: the last label of an axis was cut to "1,000,00".
+    /// The last label of an axis fits into the picture, however long it is.
     #[test]
     fn every_label_fits_into_the_picture() {
         for (highest, is_logarithmic) in [(630_000.0, true), (910_000.0, false), (91_000_000.0, false)] {

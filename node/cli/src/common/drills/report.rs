@@ -568,7 +568,7 @@ mod tests {
         }
     }
 
-    /// Regression: a drill cut a zone that did not lead, and passed with a recovery time of 54 ms and no reservation.
+    /// A drill without a failover says that its targets were not tested.
     #[test]
     fn only_a_change_of_the_leader_tests_the_targets() {
         let fault = |place: &str| format!("{{ do = 'fault', kind = 'cut', {place}, for = '10s' }}");
