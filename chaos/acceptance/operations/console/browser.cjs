@@ -202,7 +202,8 @@ async function weaknesses(page) {
   for (const [step, drawn, node, english, chinese] of [
     ["cut_a_link", '.dead[data-from="b1"][data-to="c1"] .cross[d]', "b1", [/^The link between b1 and c1 is dead\./, "No link to c1"], [/^节点 b1 与 c1 之间的链路已中断/, "与 c1 链路中断"]],
     ["slow_a_disk", '.tile.warn[data-node="b2"]', "b2", [/^Node b2 has a slow disk: a flush takes \d/, "Slow disk"], [/^节点 b2 磁盘缓慢/, "磁盘缓慢"]],
-    ["hold_a_node_back", '.behind[data-to="c1"][d]', "c1", [/^Node c1 is behind\./, "Behind"], [/^节点 c1 日志落后/, "日志落后"]],
+    // A full line can delay c1's probes, too. The banner then names that first, because it is why c1 is behind.
+    ["hold_a_node_back", '.behind[data-to="c1"][d]', "c1", [/^Node c1 (is behind|answers late\..* Node c1 is behind)\./, "Behind"], [/^节点 c1 (响应迟缓.*节点 c1 )?日志落后/, "日志落后"]],
   ]) {
     if ((await ask(step)) === false) continue;
     for (const [lang, [cause, label]] of [["en", english], ["zh", chinese]]) {
