@@ -76,6 +76,15 @@ fn untested(lang: Lang, drill: &Drill, target: &str) -> Markup {
     html! { @if is_untested(drill, target) { " " (badge(Tone::Warn, lang.t("Not tested", "未经检验"))) " " } }
 }
 
+/// The tone of a recovery time that is not known to be too long. Only the report has the target, and says whether it was tested.
+fn tone_of_bar(drill: &Drill, digest: Digest) -> Tone {
+    match digest {
+        Digest::NoReport => Tone::Plain,
+        _ if is_untested(drill, "RTO") => Tone::Warn,
+        _ => Tone::Good,
+    }
+}
+
 fn time(lang: Lang, ms: Option<u64>) -> String {
     ms.map_or_else(
         || "–".to_owned(),
@@ -99,10 +108,11 @@ fn chart(lang: Lang, all: &[Checked]) -> Markup {
             table .chart { tbody { @for (Checked { drill, digest, .. }, ms) in &timed {
                 @let is_late = drill.target_ms.is_some_and(|target| *ms > target);
                 @let is_changed = *digest == Digest::Differs;
+                @let tone = if is_late || is_changed { Tone::Bad } else { tone_of_bar(drill, *digest) };
                 tr {
                     th scope="row" { (text(name(drill))) small { (moment(drill.begun_us)) } }
                     td .plot {
-                        svg class={ "bar " (if is_late || is_changed { "bad" } else if is_untested(drill, "RTO") { "warn" } else { "good" }) } aria-hidden="true" {
+                        svg class={ "bar " (tone.class()) } aria-hidden="true" {
                             rect .track y="4" width="100%" height="16" rx="4" {}
                             rect .fill y="4" width=(x(*ms)) height="16" rx="4" {}
                             @if let Some(target) = drill.target_ms { line .target x1=(x(target)) x2=(x(target)) y1="0" y2="24" {} }
@@ -127,8 +137,9 @@ fn chart(lang: Lang, all: &[Checked]) -> Markup {
 
 fn card(lang: Lang, Checked { drill, sha256, digest }: &Checked) -> Markup {
     let (tone, word, cause) = verdict(lang, drill);
-    // An altered report's verdict is only its claim.
-    let tone = if *digest == Digest::Differs { Tone::Plain } else { tone };
+    // `_drills` records a pass without its reservations, and an altered report's verdict is only its claim.
+    let may_have_reservations = *digest == Digest::NoReport && drill.verdict == "passed";
+    let tone = if may_have_reservations || *digest == Digest::Differs { Tone::Plain } else { tone };
     let (checked, said) = match digest {
         Digest::Matches => (Tone::Good, lang.t("Digest matches _drills", "摘要与 _drills 一致")),
         Digest::Differs => (Tone::Bad, lang.t("Digest differs from _drills", "摘要与 _drills 不一致")),
@@ -145,6 +156,9 @@ fn card(lang: Lang, Checked { drill, sha256, digest }: &Checked) -> Markup {
         article .card {
             div .title { h2 { (text(name(drill))) } (badge(tone, word)) }
             @if !cause.is_empty() { p .muted lang="en" { (text(&cause)) } }
+            @if may_have_reservations {
+                p .muted { (lang.t("Only the report says whether the targets were tested.", "目标值是否经过检验，仅见于演练报告。")) }
+            }
             dl .facts {
                 (fact(lang.t("Date", "时间"), html! { (moment(drill.begun_us)) }))
                 (fact(lang.t("Recovery time", "恢复时间"), html! { (time(lang, drill.recovery_ms)) (untested(lang, drill, "RTO")) }))
@@ -180,6 +194,21 @@ mod tests {
             for (lang, mark) in [(Lang::English, "Not tested"), (Lang::Chinese, "未经检验")] {
                 assert_eq!(screen(lang, &all).into_string().matches(mark).count(), marks, "{verdict}");
             }
+        }
+    }
+
+    #[test]
+    fn a_drill_without_its_report_is_never_shown_as_good() {
+        for (verdict, digest, is_good, has_note) in [
+            ("passed", Digest::Matches, true, false),
+            ("passed", Digest::NoReport, false, true),
+            ("failed: clients waited for 54 ms, the target is 50ms", Digest::NoReport, false, false),
+        ] {
+            let drill = Drill { verdict: verdict.into(), recovery_ms: Some(54), ..Drill::default() };
+            let all = Drills { drills: vec![Checked { drill, sha256: None, digest }], ..Drills::default() };
+            let page = screen(Lang::English, &all).into_string();
+            let found = ["bar good", "badge good", "Only the report says"].map(|part| page.contains(part));
+            assert_eq!(found, [is_good, is_good, has_note], "{verdict} {digest:?}");
         }
     }
 }
