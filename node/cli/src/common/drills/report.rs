@@ -627,6 +627,19 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_reason_for_an_untested_target_denies_no_failover_that_took_place() {
+        let step = "{ do = 'fault', kind = 'cut', zone = 'a', for = '1s' }";
+        let drill: Drill =
+            format!("name = 'n'\ntargets = {{ rto = '2s' }}\nsteps = [{step}, {step}]").parse().unwrap();
+        let (_, mut report) = report(Some(54.0), 0);
+        let failover = report.steps.remove(0);
+        report.steps = vec![StepReport { leadership: led("a1", "a1"), ..failover.clone() }, failover];
+        report.conclude(&drill, true);
+        let why = report.not_tested.rto.unwrap();
+        assert!(why.starts_with("the fault ended within the target"), "{why}");
+    }
+
     /// The digest is that of the entry which the same release has written into `_drills`.
     #[test]
     fn a_report_of_d48d819_keeps_its_summary_and_its_form() {

@@ -55,6 +55,9 @@ fn rto(drill: &Drill, report: &Report, steps: &[(&Step, &StepReport)]) -> Option
     if !report.aborted.is_empty() {
         return Some(ABORTED.into());
     }
+    // Steps with a failover come first, because the reason of any other would deny that there was one.
+    let mut steps = steps.to_vec();
+    steps.sort_by_key(|(step, seen)| no_failover(step, seen, report.takeover.is_some()).is_some());
     common_reason(steps.iter().map(|(_, seen)| seen.rto_not_tested.clone()))
 }
 
