@@ -1,10 +1,12 @@
-"""Measures the leader's CPU time for one hold of a batch of 8,000, as a multiple of that for a hold that came alone.
+"""Measures the leader's CPU time for one hold of a batch, as a multiple of that for a hold that came alone.
 
     TERCET_BIN=target/release/tercet python chaos/acceptance measure_single_entries [ROUNDS]
 
-Each round reserves new holds in both ways. Then it posts, asks for and repeats some of each kind, one at a time and in random order.
+A batch has 8,000 small holds, or 50 with large payloads. Each round reserves new holds in each way. Then it posts, asks for and repeats
+some of each kind, one at a time and in random order.
 """
 
+import os
 import random
 import statistics
 import sys
@@ -15,11 +17,13 @@ from kit import Cluster, eventually
 from kit.protocol import HOLD, POST
 from kit.recovery import append, payment
 
-BATCH, CALLS = 8_000, 500
+CALLS = 500
+# Holds in a batch, batches, and bytes of each payload.
+SHAPES = {"small holds": (8_000, 2, 0), "large holds": (50, 10, 16_000)}
 
 
-def reserve(node, count):
-    holds = [payment(uuid.uuid4().hex, kind=HOLD, uetr=uuid.uuid4().int) for _ in range(count)]
+def reserve(node, count, payload_bytes):
+    holds = [payment(uuid.uuid4().hex, kind=HOLD, uetr=uuid.uuid4().int, payload=os.urandom(payload_bytes)) for _ in range(count)]
     return list(zip(holds, append(node, "j", *holds), strict=True))
 
 
@@ -39,10 +43,11 @@ def trial(dir):
             "enquiry": lambda hold, _: node.client.ask("FindEntries", journal="j", references=[hold["references"]["uetr"]]),
             "repeated hold": lambda hold, _: append(node, "j", hold),
         }
-        ratios = {name: [] for name in calls}
+        ratios = {f"{shape}: {name}": [] for shape in SHAPES for name in calls}
         for _ in range(int(sys.argv[1]) if sys.argv[1:] else 3):
-            batched = random.sample(reserve(node, BATCH) + reserve(node, BATCH), CALLS)
-            alone = [reserve(node, 1)[0] for _ in range(CALLS)]
-            for name, call in calls.items():
-                ratios[name].append(cpu_seconds(node, call, batched) / cpu_seconds(node, call, alone))
+            for shape, (count, batches, payload_bytes) in SHAPES.items():
+                batched = random.sample([hold for _ in range(batches) for hold in reserve(node, count, payload_bytes)], CALLS)
+                alone = [reserve(node, 1, payload_bytes)[0] for _ in range(CALLS)]
+                for name, call in calls.items():
+                    ratios[f"{shape}: {name}"].append(cpu_seconds(node, call, batched) / cpu_seconds(node, call, alone))
     return ", ".join(f"{name} {statistics.median(each):.1f} ({min(each):.1f} to {max(each):.1f})" for name, each in ratios.items())

@@ -18,6 +18,9 @@ use crate::raft::group::Group;
 
 /// A reader of at most one in so many entries of a proposal gets them by their positions.
 const SPARSE: u64 = 64;
+/// The same for a proposal of at least [`LARGE_BYTES`]. A few large payloads cost as much to fetch and hash as many small entries.
+const SPARSE_IF_LARGE: u64 = 4;
+const LARGE_BYTES: usize = 32 << 10;
 
 pub(crate) fn internal(why: impl std::fmt::Display) -> Refusal {
     Refusal::new(Reason::Internal, "", why.to_string())
@@ -44,22 +47,33 @@ pub(crate) fn proposal_at(group: &Group, mark: Mark) -> Result<(Mark, Bytes), Re
     Ok((mark, bytes))
 }
 
-/// The entries of a proposal for random access, if only few of them are `wanted`. It may wait for a store.
-pub(crate) fn indexed(
-    group: &Group,
-    journal: &str,
-    mark: &Mark,
-    wanted: u64,
-) -> Result<Option<Arc<IndexedEntries>>, Refusal> {
-    if wanted * SPARSE > u64::from(mark.count) {
-        return Ok(None);
+/// A proposal in the form that suits its reader.
+pub(crate) enum Opened {
+    /// For random access. It stays in memory for the next reader.
+    Indexed(Arc<IndexedEntries>),
+    /// For one walk from its beginning.
+    Whole(Mark, Bytes),
+}
+
+/// Whether a proposal of `count` entries and this size is indexed for a reader of `wanted` entries.
+const fn is_worth_indexing(wanted: u64, count: u64, bytes: usize) -> bool {
+    wanted * if bytes < LARGE_BYTES { SPARSE } else { SPARSE_IF_LARGE } <= count
+}
+
+/// Opens a proposal of which so many entries are `wanted`. It may wait for a store.
+pub(crate) fn open(group: &Group, journal: &str, mark: Mark, wanted: u64) -> Result<Opened, Refusal> {
+    let count = u64::from(mark.count);
+    if is_worth_indexing(wanted, count, usize::MAX)
+        && let Some(known) = group.recent.get(&mark)
+    {
+        return Ok(Opened::Indexed(known));
     }
-    if let Some(known) = group.recent.get(mark) {
-        return Ok(Some(known));
+    let (mark, bytes) = proposal_at(group, mark)?;
+    if !is_worth_indexing(wanted, count, bytes.len()) {
+        return Ok(Opened::Whole(mark, bytes));
     }
-    let (mark, bytes) = proposal_at(group, mark.clone())?;
     let entries = IndexedEntries::new(&mark, bytes, journal).map_err(internal)?;
-    Ok(Some(group.recent.insert(&mark, entries)))
+    Ok(Opened::Indexed(group.recent.insert(&mark, entries)))
 }
 
 /// The chain hash after the entry `seq`, which is not 0.
@@ -139,13 +153,13 @@ impl<'a> Cursor<'a> {
                 Some((mark, bytes)) if (mark.first_seq..=mark.last_seq()).contains(&seq) => (mark, bytes),
                 _ => {
                     let mark = locate(seq)?;
-                    if let Some(entries) =
-                        indexed(self.group, self.journal, &mark, count_within(ranges, &mark))?
-                    {
-                        wants_more = pass_on(ranges, &mark, |seq| entries.unhashed(seq), &mut take)?;
-                        continue;
+                    match open(self.group, self.journal, mark.clone(), count_within(ranges, &mark))? {
+                        Opened::Whole(mark, bytes) => (mark, bytes),
+                        Opened::Indexed(entries) => {
+                            wants_more = pass_on(ranges, &mark, |seq| entries.unhashed(seq), &mut take)?;
+                            continue;
+                        }
                     }
-                    proposal_at(self.group, mark)?
                 }
             };
             let (mark, bytes) = &*self.opened.insert(opened);

@@ -393,12 +393,15 @@ impl<'a> Reader<'a> {
             let mark = self.mark(*first)?;
             let (here, behind) = rest.split_at(rest.partition_point(|seq| *seq <= mark.last_seq()));
             rest = behind;
-            if let Some(entries) = cursor::indexed(self.group, self.journal, &mark, here.len() as u64)? {
-                here.iter()
-                    .try_for_each(|seq| take(mark.log_index, entries.stored(*seq).map_err(internal)?))?;
-                continue;
-            }
-            let (mark, bytes) = cursor::proposal_at(self.group, mark)?;
+            let log_index = mark.log_index;
+            let (mark, bytes) = match cursor::open(self.group, self.journal, mark, here.len() as u64)? {
+                cursor::Opened::Whole(mark, bytes) => (mark, bytes),
+                cursor::Opened::Indexed(entries) => {
+                    here.iter()
+                        .try_for_each(|seq| take(log_index, entries.stored(*seq).map_err(internal)?))?;
+                    continue;
+                }
+            };
             let mut wanted = here.iter().peekable();
             for stored in entries_of(&mark, &bytes, self.journal).map_err(internal)? {
                 let stored = stored.map_err(internal)?;
