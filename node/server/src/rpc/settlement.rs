@@ -7,6 +7,7 @@ mod assessor;
 
 use std::sync::{Arc, LazyLock};
 
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future};
 use prost::Message;
@@ -15,8 +16,9 @@ use tercet_proto::client::{ClientError, Found, Statement};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_replica::blocking::{half_of_cores, wait_for};
-use tokio::sync::Semaphore;
+use tercet_replica::blocking::half_of_cores;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
 pub(crate) use self::assessor::with_assessor;
@@ -38,18 +40,38 @@ pub(super) async fn plan(
     request: &v1::PlanSettlementRequest,
 ) -> Result<(v1::SettlementPlan, Option<Held>), Refusal> {
     node.ensure_level(CLEARING_RULES, "")?;
-    let local = Local { node, asker };
-    let turn = PLANS.acquire().await;
-    let plan = off_the_workers(settle::outline(Context { journals: &local, host: &local }, request)).await?;
-    drop(turn);
-    let held = local.asker.room(plan.encoded_len()).await?;
+    let planning = {
+        let (node, asker, request) = (node.clone(), asker.clone(), request.clone());
+        async move {
+            let local = Local { node: &node, asker };
+            settle::outline(Context { journals: &local, host: &local }, &request).await
+        }
+    };
+    let plan = off_the_workers(planning.boxed()).await?;
+    let held = asker.room(plan.encoded_len()).await?;
     Ok((plan, held))
 }
 
-/// Runs planning, which computes between its reads. `Asker::work` would hold the turn that those reads need.
-async fn off_the_workers<T>(planning: impl Future<Output = Result<T, Failure>>) -> Result<T, Refusal> {
-    let mut planning = Box::pin(planning);
-    future::poll_fn(|context| wait_for(|| planning.poll_unpin(context))).await.map_err(refusal_of)
+/// Runs planning on a thread of its own, because it computes between its reads. It ends early if the caller stops waiting.
+///
+/// `Asker::work` would hold the turn that those reads need, and `block_in_place` does not exist on a runtime with one thread.
+async fn off_the_workers<T: Send + 'static>(
+    planning: BoxFuture<'static, Result<T, Failure>>,
+) -> Result<T, Refusal> {
+    let turn = PLANS.acquire().await;
+    let (mut answer, answered) = oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        Handle::current().block_on(async {
+            tokio::select! {
+                biased;
+                () = answer.closed() => {}
+                planned = planning => drop(answer.send(planned)),
+            }
+        });
+    });
+    let planned = answered.await.map_err(|_| Refusal::new(Reason::Internal, "", "planning has failed"))?;
+    planned.map_err(refusal_of)
 }
 
 fn refusal_of(Failure { kind, message, refusal }: Failure) -> Refusal {
@@ -183,5 +205,41 @@ impl Host for Local<'_> {
 
     fn now_s(&self) -> i64 {
         tercet_base::clock::now_s()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(flavor = "current_thread")]
+    async fn other_tasks_run_while_a_plan_computes() {
+        let (begin, begun) = oneshot::channel();
+        let (release, released) = mpsc::channel();
+        tokio::spawn(async move { begun.await.map(|()| release.send(())) });
+        let planning = async move {
+            begin.send(()).unwrap();
+            Ok(released.recv_timeout(Duration::from_secs(30)))
+        };
+        assert_eq!(off_the_workers(planning.boxed()).await, Ok(Ok(())));
+    }
+
+    #[tokio::test]
+    async fn a_plan_ends_when_its_caller_has_gone() {
+        let (begin, begun) = oneshot::channel();
+        let (alive, ended) = oneshot::channel::<()>();
+        let planning = async move {
+            let _alive = alive;
+            begin.send(()).unwrap();
+            future::pending::<Result<(), Failure>>().await
+        };
+        tokio::select! {
+            _ = off_the_workers(planning.boxed()) => unreachable!(),
+            _ = begun => {}
+        }
+        assert!(ended.await.is_err());
     }
 }

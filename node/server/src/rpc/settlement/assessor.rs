@@ -16,7 +16,7 @@ use tercet_proto::v1;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{Local, PLANS, off_the_workers};
+use super::{Local, off_the_workers};
 use crate::node::Node;
 use crate::requests::Caller;
 use crate::requests::asker::Asker;
@@ -77,12 +77,14 @@ impl Assessor {
 
     async fn work(self: Arc<Self>, job: Arc<Job>) {
         if let Some(node) = self.node.upgrade() {
-            let local = Local { node: &node, asker: Asker { caller: Caller::default(), connection: None } };
-            let context = Context { journals: &local, host: &local };
-            let _turn = PLANS.acquire().await;
-            let assessed =
-                off_the_workers(settle::assess_prepared(context, &job.journal, &job.entries)).await;
-            job.result.send_replace(Some(assessed));
+            let assessed = job.clone();
+            let assessing = async move {
+                let asker = Asker { caller: Caller::default(), connection: None };
+                let local = Local { node: &node, asker };
+                let context = Context { journals: &local, host: &local };
+                settle::assess_prepared(context, &assessed.journal, &assessed.entries).await
+            };
+            job.result.send_replace(Some(off_the_workers(assessing.boxed()).await));
         }
         sleep(PATIENCE).await;
         self.forget(&job);
