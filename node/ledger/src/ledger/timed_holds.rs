@@ -2,6 +2,7 @@
 //!
 //! Invariant: while a recovery is open, a hold whose POST may be among the lost entries is *suspended*, unless an operator has released it.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use tercet_proto::canonical::EntryView;
@@ -26,6 +27,8 @@ pub struct TimedHolds<'a> {
     journal: &'a Journal,
     /// The journal's head at the newest takeover or restore. None: no recovery is open.
     inherited_through: Option<u64>,
+    /// The first and last seq and the time of the proposal that was located last. The next hold is often in it.
+    located: Cell<Option<(u64, u64, i64)>>,
 }
 
 /// The holds that the leader may void now.
@@ -131,6 +134,7 @@ impl Ledger {
             ledger: self,
             journal,
             inherited_through: head.map(|head| head.map_or(0, |head| head.seq)),
+            located: Cell::new(None),
         })
     }
 }
@@ -149,8 +153,15 @@ impl TimedHolds<'_> {
     }
 
     fn recorded_at_us(&self, seq: u64) -> Result<i64, LedgerError> {
+        if let Some((first, last, at_us)) = self.located.get()
+            && (first..=last).contains(&seq)
+        {
+            return Ok(at_us);
+        }
         let mark = self.ledger.marks_of(self.journal).locate(seq)?;
-        mark.map(|mark| mark.recorded_at_us).ok_or(LedgerError::Corrupt("a mark is missing"))
+        let mark = mark.ok_or(LedgerError::Corrupt("a mark is missing"))?;
+        self.located.set(Some((mark.first_seq, mark.last_seq(), mark.recorded_at_us)));
+        Ok(mark.recorded_at_us)
     }
 
     fn is_suspended(&self, seq: u64, hold: &Hold) -> Result<bool, LedgerError> {
