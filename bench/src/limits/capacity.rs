@@ -14,6 +14,8 @@ use crate::strain::statuses;
 
 const JOURNALS_AT_ONCE: usize = 16;
 const PAYMENTS_PER_JOURNAL: usize = 10;
+/// Each journal is read so often. Reads that begin together share one confirmation of the leader, so a short step would look too cheap.
+const READS_PER_JOURNAL: usize = 5;
 const TAIL_CALLERS: usize = 8;
 const TAILED_PAYMENTS: usize = 200;
 /// Accounts of the case `listings`. Their balances exceed a connection's buffers, so a listing stays open until it is read.
@@ -38,11 +40,12 @@ pub(super) async fn journals(run: &Run<'_>, count: usize) -> Result<()> {
         Ok(())
     };
     run.step("list", list).await?;
+    let read = || all.iter().cycle().take(READS_PER_JOURNAL * count);
     let get = async |journal: &Journal| {
         let head = run.client.get_journal(&journal.name, Consistency::Linearizable).await?.head;
         check("head", head.context("no head")?.seq, journal.head.get())
     };
-    run.step("get", concurrently(all.iter().map(get))).await?;
+    run.step("get", concurrently(read().map(get))).await?;
     let status = async {
         let answers = statuses(run.bed).await?;
         ensure!(
@@ -52,11 +55,11 @@ pub(super) async fn journals(run: &Run<'_>, count: usize) -> Result<()> {
         Ok(())
     };
     run.step("status of all nodes", status).await?;
-    run.step("read back", concurrently(all.iter().map(|journal| journal.read(payments())))).await?;
-    run.step("balances", concurrently(all.iter().map(Journal::balances))).await?;
+    run.step("read back", concurrently(read().map(|journal| journal.read(payments())))).await?;
+    run.step("balances", concurrently(read().map(Journal::balances))).await?;
     let lines =
         payments().flat_map(|entry| entry.postings).filter(|posting| posting.account == bank(0)).count();
-    run.step("statement", concurrently(all.iter().map(|journal| journal.statement(bank(0), lines)))).await?;
+    run.step("statement", concurrently(read().map(|journal| journal.statement(bank(0), lines)))).await?;
     run.step("cut the day", concurrently(all.iter().map(Journal::cut_day))).await?;
     run.step("seal", concurrently(all.iter().map(Journal::seal))).await.map(drop)
 }

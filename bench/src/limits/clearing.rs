@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use tercet_proto::limits::MAX_CURRENCIES;
-use tercet_proto::v1::AccountsRule::Declared;
+use tercet_proto::v1::AccountsRule::{Declared, DeclaredForProduction};
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
@@ -28,9 +28,9 @@ const SINGLES: usize = 100;
 pub(super) async fn participants(run: &Run<'_>, banks: usize) -> Result<()> {
     let plain = Journal::with_accounts(run, "plain", Declared).await?;
     Day { run, journal: &plain, banks, currencies: &[CURRENCY] }.clear().await?;
-    let capped = Journal::with_accounts(run, "session-caps", Declared).await?;
-    capped.amend(Amendment { session_caps: true, settle_by_account: true, ..Default::default() }).await?;
-    Day { run, journal: &capped, banks, currencies: &[CURRENCY] }.clear().await
+    // It has session caps, and the leader plans each PREPARED again to look for doubts.
+    let production = Journal::with_accounts(run, "production", DeclaredForProduction).await?;
+    Day { run, journal: &production, banks, currencies: &[CURRENCY] }.clear().await
 }
 
 pub(super) async fn currencies(run: &Run<'_>, count: usize) -> Result<()> {
@@ -69,10 +69,9 @@ impl Day<'_> {
         run.step(&name("pay and prepare 3 more sessions"), self.prepare_more()).await?;
         run.step(&name("two plans, 4 sessions prepared"), self.two_plans(SESSIONS)).await?;
         run.step(&name("list sessions"), self.unsettled(SESSIONS)).await?;
-        let finalise = self.plan(1).await?.finalise.context("no FINAL in the plan")?;
-        run.step(&name("final"), journal.append(finalise)).await?;
-        self.unsettled(SESSIONS - 1).await?;
-        let lines = SESSIONS as usize * self.currencies.len() + 1;
+        run.step(&name("plan and book 4 FINALs"), self.finalise_all()).await?;
+        self.unsettled(0).await?;
+        let lines = SESSIONS as usize * (self.currencies.len() + 1);
         run.step(&name("statement, open day"), journal.statement(bank(0), lines)).await?;
         run.step(&name("cut the day"), journal.cut_day()).await?;
         run.step(&name("seal"), journal.seal()).await?;
@@ -134,6 +133,13 @@ impl Day<'_> {
             self.journal
                 .append(self.plan(session).await?.prepare.context("no PREPARED in the plan")?)
                 .await?;
+        }
+        Ok(())
+    }
+
+    async fn finalise_all(&self) -> Result<()> {
+        for session in 1..=SESSIONS {
+            self.journal.append(self.plan(session).await?.finalise.context("no FINAL in the plan")?).await?;
         }
         Ok(())
     }
