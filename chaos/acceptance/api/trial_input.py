@@ -121,6 +121,7 @@ def listings(node: Any) -> None:
             assert len({json.loads(line)["asOfSeq"] for line in done.stdout.splitlines()}) > 1
 
 
+@pytest.mark.long
 @pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False) as cluster:

@@ -140,6 +140,7 @@ def salvage(cluster, backup, restores):
     assert states(listed(backup.url)) == late("present")
 
 
+@pytest.mark.long
 @pytest.mark.patient
 def trial(dir):
     with Cluster(dir / "city", groups=2, lines=REMOTE_LINES) as cluster:

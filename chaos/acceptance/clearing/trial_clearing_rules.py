@@ -296,6 +296,7 @@ STORIES = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.patient
 def trial(dir):
     with Cluster(dir, tls=True, rtt_ms=NEAR_RTT_MS) as cluster:

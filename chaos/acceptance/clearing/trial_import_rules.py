@@ -234,6 +234,7 @@ def many_returns(cluster):
     assert journal.balances() == {A: -len(ids), B: len(ids)}
 
 
+@pytest.mark.long
 @pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir) as cluster:

@@ -187,6 +187,7 @@ def roles(dir):
         assert sum(Banks(dir / "roles-out").collect().accounts().values()) == 5
 
 
+@pytest.mark.long
 @pytest.mark.covers("deliver")
 def trial(dir):
     with Cluster(dir / "cluster") as cluster:

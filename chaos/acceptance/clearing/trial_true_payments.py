@@ -336,7 +336,7 @@ def play_seed(cluster, seed, kinds):
     return game.seen + Counter(booked=len(game.journal.accepted), imports=len(game.journal.runs))
 
 
-SEEDS = range(4)
+SEEDS = range(2)
 
 
 @pytest.mark.patient
@@ -347,6 +347,12 @@ def trial(dir, seeds=SEEDS, kinds=tuple(KINDS)):
     assert "killed" not in kinds or seen["killed midway"], "no import was killed midway"
     counts = f"{seen['booked']} payments and returns, each booked once by {seen['imports']} imports, {seen['killed midway']} killed midway"
     return f"seeds {seeds.start}..{seeds.stop}: {counts}"
+
+
+@pytest.mark.long
+@pytest.mark.patient
+def trial_more_seeds(dir):
+    return trial(dir, seeds=range(SEEDS.stop, 8))
 
 
 def seed_range(text):

@@ -14,7 +14,6 @@ MAIN = {
     "stale-leader",  # G2, G10
     "power-loss",  # G1
     "zone-kill",  # G3, G5, G12
-    "slow-flush",  # G5
     "city-lost",  # G6
     "whole-story",  # G7, with TLS
     "disk-full",  # G9

@@ -208,6 +208,7 @@ def without_sessions(cluster: Any, dir: Path) -> None:
     verified(dir / "plain", "--expect", sealed["day_hash"], "--previous", dir / "empty")
 
 
+@pytest.mark.long
 @pytest.mark.patient
 def trial(dir: Path) -> str:
     assert len(SCRIPT.read_text().splitlines()) <= 350

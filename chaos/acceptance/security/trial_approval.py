@@ -117,6 +117,7 @@ def without_a_quorum(cluster, people):
     assert remote.status().epoch == 2
 
 
+@pytest.mark.long
 @pytest.mark.patient
 def trial(dir):
     with Cluster(dir, tls=True, groups=2, rtt_ms=NEAR_RTT_MS) as cluster:
