@@ -2,7 +2,9 @@
 //!
 //! Invariant: a directive that names `tercet_node`, or a module below it, also holds for the crates that `tercet_node` re-exports.
 
+use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Directive;
 
 const TOP: &str = "tercet_node";
 /// The crates whose modules `tercet_node` offers under their own names.
@@ -11,8 +13,20 @@ const CRATES: [&str; 3] = ["tercet_ledger", "tercet_replica", "tercet_server"];
 /// The filter in an environment variable, or `default` if the variable is not set or not understood.
 #[must_use]
 pub fn from_env(variable: &str, default: &str) -> EnvFilter {
-    let given = std::env::var(variable).ok().and_then(|text| EnvFilter::try_new(expand(&text)).ok());
+    let parse = |text: String| EnvFilter::try_new(lower_trace(&expand(&text), STATIC_MAX_LEVEL)).ok();
+    let given = std::env::var(variable).ok().and_then(parse);
     given.unwrap_or_else(|| EnvFilter::new(expand(default)))
+}
+
+/// Replaces the level `trace`, which a release build leaves out. The library would warn of it with `eprintln!`, which is not JSON, and
+/// panics if nobody reads standard error.
+fn lower_trace(filter: &str, highest: LevelFilter) -> String {
+    let lowered = |text: &str| {
+        let with_level = text.parse::<Directive>().ok()?.to_string();
+        Some(format!("{}{highest}", with_level.strip_suffix("trace")?))
+    };
+    let directives = filter.split(',').map(|text| lowered(text).unwrap_or_else(|| text.to_owned()));
+    directives.collect::<Vec<_>>().join(",")
 }
 
 /// Repeats each directive for `tercet_node` for the crates below it. The copies come first: of two directives for one target, the
@@ -46,6 +60,19 @@ mod tests {
                 enabled!(target: "tercet_cli::append", Level::INFO),
             ]
         })
+    }
+
+    #[test]
+    fn no_directive_asks_for_a_level_that_the_build_leaves_out() {
+        for (filter, expected) in [
+            ("TRACE", "debug"),
+            ("warn,h2=5", "warn,h2=debug"),
+            ("openraft", "openraft=debug"),
+            ("backtrace=info,,", "backtrace=info,,"),
+            ("h2[stream]=trace", "h2[stream]=debug"),
+        ] {
+            assert_eq!(lower_trace(filter, LevelFilter::DEBUG), expected);
+        }
     }
 
     #[test]
