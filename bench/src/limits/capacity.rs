@@ -14,7 +14,7 @@ use crate::strain::statuses;
 
 const JOURNALS_AT_ONCE: usize = 16;
 const PAYMENTS_PER_JOURNAL: usize = 10;
-/// Each journal is read so often. Reads that begin together share one confirmation of the leader, so a short step would look too cheap.
+/// Number of times that each journal is read. One pass over a hundred journals is too short to measure.
 const READS_PER_JOURNAL: usize = 5;
 const TAIL_CALLERS: usize = 8;
 const TAILED_PAYMENTS: usize = 200;
