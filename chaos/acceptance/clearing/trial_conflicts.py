@@ -9,6 +9,7 @@ import pytest
 from kit import CITY, Cluster, json_lines, wait_for
 from kit.importing import A, B, C, D, back, message, said
 from kit.importing import pay as transfer
+from kit.runbooks import assert_shown
 from kit.settlement import Journal, named, pay
 from kit.takeover import lose_the_city
 
@@ -73,11 +74,13 @@ def trial(dir):
         results = {name: [one["result"] for one in lines[name]["salvage"]["outcomes"].values()] for name in conflicts}
         assert results == {"T1": ["booked", "refused"], "T2": ["refused", "booked"], "hold": ["booked", "refused"]}, results
         assert words.count("CONFLICT") == 4 and "4 conflicts" in words and "now refused as LIMIT_EXCEEDED" in words, words
+        assert_shown("> salvaged.ndjson", words)
 
         j.tercet("reverse", "--key", lines["T2"]["salvage"]["outcomes"]["now"]["key"])
-        out, words = j.tercet("append", "--file", "salvaged.ndjson")
+        out, words = j.tercet("append", "--file", "salvaged.ndjson", "--receipts", "first-receipts.ndjson")
         # The three that are new, and the note by which import has claimed the return.
         assert "4 appended" in out and "3 conflict" in words, (out, words)
+        assert_shown("append --file approved.ndjson", words + out)
         # Lines that were written before the refusals do not stop at them either.
         out, words = j.tercet("append", "--file", "-", stdin=stale, code=6)
         assert " 0 appended" in out and "4 REFUSED" in out and "run `tercet salvage` again" in words, (out, words)

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from kit import CITY, DAY, NEAR_RTT_MS, Cluster
+from kit.runbooks import assert_shown
 from kit.settlement import Journal, named, pay
 from kit.takeover import lose_the_city
 from pyiso20022.camt.camt_054_001_08 import Document as Notice
@@ -127,8 +128,28 @@ def amendments_and_fates(node: Any, dir: Path) -> None:
     j.tercet("verify")
 
 
+def delivered_and_prepared(node: Any, dir: Path) -> Journal:
+    j = Journal(node, dir, "interbank", named("AAAACNBJ", "BBBBCNSH"))
+    for payment in (pay("BBBBCNSH", "AAAACNBJ", 250_00), pay("AAAACNBJ", "BBBBCNSH", 1250_00)):
+        j.append(payment)
+        j.tercet("deliver", "--out", "outbox")
+    j.close(1)
+    j.tercet("settle", "prepare", 1, "--out", "sent")
+    return j
+
+
+def continue_clearing(j: Journal, survivor: Any) -> None:
+    """The runbook's commands write the same files again on a standby."""
+    j.node = survivor
+    assert_shown("tercet deliver", j.on_terminal("deliver", "--out", "standby/", "--last-file", "AAAACNBJ=1,BBBBCNSH=0", "--class", "city"))
+    assert j.files("standby/BBBBCNSH") == j.files("outbox/BBBBCNSH")
+    assert_shown("settle prepare", j.on_terminal("settle", "prepare", 1, "--out", "rtgs/"))
+    assert j.files("rtgs") == j.files("sent")
+
+
 def takeover(cluster: Any, dir: Path) -> None:
     """The remote site misses FINAL of one session, and all of the next. Salvage names the commands, and they bring both back."""
+    intact = delivered_and_prepared(cluster["a1"], dir)
     remote, j = cluster["c1"], Journal(cluster["a1"], dir, "lost", named("A", "B"), cap=100)
     j.append(pay("A", "B", 100))
     j.close(1)
@@ -143,6 +164,7 @@ def takeover(cluster: Any, dir: Path) -> None:
     j.settle(2, "--anyway")
     j.append(pay("B", "A", 1, key="iso:0123:2"))
     j.node = lose_the_city(cluster)
+    continue_clearing(intact, remote)
 
     (j.dir / "position.json").write_text(j.tercet("certificate", "show", "--json", own=False)[0])
     lines, said = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", own=False)

@@ -1,7 +1,7 @@
 """The comparison of a runbook with real output accepts what varies between runs, and nothing else."""
 
 import pytest
-from kit.runbooks import Block, Call, blocks, shows
+from kit.runbooks import Block, Call, assert_shown, blocks, compared_by_trials, shows
 
 PRINTED = """tercet: warning: it is slow
 history 2654a36f-93dab9bae8df: salvaged at 2027-01-03T13:20:05.125606Z
@@ -34,3 +34,15 @@ def test_only_true_output_passes() -> None:
     assert call.is_in(Block("tercet takeover --endpoint c1:7201 --plan    # --abort comes later\n", None))
     for other in ("takeover --confirm HASH", "takeover --plan --accept-loss 0:499", "failback --plan"):
         assert not call.is_in(Block(f"tercet {other}\n", None))
+
+
+def test_trials_compare_the_block_that_they_name() -> None:
+    named = compared_by_trials()
+    assert named
+    for block in named:
+        assert_shown(block.commands, block.output)
+        with pytest.raises(AssertionError, match="but tercet has printed"):
+            assert_shown(block.commands, PRINTED)
+    for words in ("tercet takeover", "no such command"):
+        with pytest.raises(AssertionError, match="blocks of the runbooks"):
+            assert_shown(words, PRINTED)

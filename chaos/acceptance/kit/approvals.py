@@ -16,13 +16,14 @@ grants = [
 ]
 """
 PEOPLE = ["li.wei", "wang.fang", "wang.fang-tablet", "zhao.min", "sun", "qian", "auditor"]
+REASON = "the disk has died, ticket 4711"
 
 
 class People:
-    """What each of them does with the `tercet` command."""
+    """What each of them does with the `tercet` command. `printed` is the output of the last `asks` or `signs`."""
 
     def __init__(self, cluster, dir):
-        self.cluster, self.dir, self.files = cluster, dir, 0
+        self.cluster, self.dir, self.files, self.printed = cluster, dir, 0, ""
         for name in PEOPLE:
             cluster.pki.client(f"human/{name}")
 
@@ -36,12 +37,14 @@ class People:
         """The file with what would be done; nothing is."""
         self.files += 1
         file = self.dir / f"asked-{self.files}"
-        assert "nothing was done" in self.succeeds(node, who, *command, "--ask", str(file), "--reason", "the disk has died, ticket 4711")
+        self.printed = self.succeeds(node, who, *command, "--ask", str(file), "--reason", REASON)
+        assert "nothing was done" in self.printed
         return file
 
     def signs(self, file, who, *how):
         done = run_tercet("approval", "sign", file, "--certs", self.cluster.pki.dir / f"human-{who}", *how, timeout=30)
         assert "ticket 4711" in done.stderr, done.stderr
+        self.printed = done.stderr + done.stdout
         return done.stdout.strip()
 
     def does(self, node, who, file, signatures, *command):

@@ -34,6 +34,7 @@ class Operator:
 
     def __init__(self, dir, stack):
         self.dir, self.stack, self.clusters, self.write_offs, self.may_write_off = dir, stack, [], set(), 0
+        self.calls = []
         self.cluster = self.new_cluster()
         self.backup = Backup(self.cluster, dir / "store", self.cluster["a1"])
 
@@ -45,7 +46,12 @@ class Operator:
         done = subprocess.run([str(self.program), *map(str, words)], cwd=self.dir, capture_output=True, text=True, timeout=300, check=False)
         print("$ tercet", *words, f"\n{done.stderr}exit code {done.returncode}", flush=True)
         assert done.returncode in codes, done
+        self.calls.append(done)
         return done
+
+    def printed_by(self, *words):
+        """Standard error and then standard output of the first command with all these words."""
+        return next(done.stderr + done.stdout for done in self.calls if set(words) <= set(done.args))
 
     def endpoint(self):
         return ["--endpoint", self.cluster.endpoints]

@@ -27,6 +27,11 @@ class Journal:
         done = finished(command, code, timeout=120, stdin=stdin, cwd=self.dir)
         return done.stdout, done.stderr
 
+    def on_terminal(self, *words: object) -> str:
+        """Standard output and standard error of a command that succeeds, in the order written."""
+        command = [TERCET, *words, "--endpoint", self.node.endpoint, "--journal", self.name]
+        return str(finished(["sh", "-c", 'exec "$@" 2>&1', "sh", *command], cwd=self.dir).stdout)
+
     def rows(self, *words: object) -> list[Any]:
         return json_lines(self.tercet(*words, "--json")[0])
 

@@ -37,12 +37,12 @@ def refused_takeover(node, *arguments):
 
 
 def accept(node, last):
-    """Confirms that everything after this entry is given up."""
+    """Confirms that everything after this entry is given up. Returns the plan, and the answer to the confirmation."""
     accepted = ["--accept-loss", f"0:{last}"]
     said = node.says("takeover", "--plan", *accepted)
     confirm = re.search(r"tercet takeover (--confirm .*)", said).group(1).split()
     assert confirm[2:] == accepted, said
-    wait_for("the city is silent for long enough", lambda: "restart it" in refused_takeover(node, *confirm) or None)
+    return said, wait_for("the city is silent for long enough", lambda: "restart it" in (answer := refused_takeover(node, *confirm)) and answer)
 
 
 def rejoin(node, endpoint):

@@ -8,6 +8,7 @@ import re
 
 from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
 from kit.damage import flip_in_log
+from kit.runbooks import assert_shown
 from kit.takeover import accept, plan_of, refused_takeover
 
 ENTRIES = 300
@@ -32,7 +33,9 @@ def trial(dir):
         assert f"--accept-loss 0:{last}" in refused_takeover(remote, "--confirm", plan["plan_hash"])
         assert f"--accept-loss 0:{last}" in refused_takeover(remote, "--plan", "--accept-loss", f"0:{last - 10}")
         assert remote.status().standing == "member"
-        accept(remote, last)
+        planned, confirmed = accept(remote, last)
+        assert_shown("--accept-loss 0:214 --plan", planned)
+        assert_shown("--accept-loss 0:214 --confirm", confirmed)
         assert "given up for this takeover" in refused_takeover(remote, "--abort")
 
         remote.stop()
@@ -48,7 +51,7 @@ def trial(dir):
             remote.start().wait_status()
             remote.kill()
         remote.start().wait_status()
-        remote.says("takeover", "--resume")
+        assert_shown("--resume", remote.says("takeover", "--resume"))
         keys = [record.entry.key for record in remote.client.read("j")]
         assert keys == [f"before-{n}" for n in range(100)], (len(keys), keys[-1:])
         remote.client.append("j", [DAMAGED], timeout=20)

@@ -17,6 +17,7 @@ from kit import CITY, Refused, cases
 from kit.checkpoints import checkpoint
 from kit.protocol import ACCOUNT, HOLD, PAYMENT, POST, REVERSAL, VOID
 from kit.recovery import JOURNALS, Operator, append, entry
+from kit.runbooks import assert_shown
 
 # Each disaster with the number of disks that it destroys, and whether the salvage before the next one is put off.
 PLAYS = {
@@ -130,6 +131,10 @@ def play(dir, seed):
                 finish(operator, clients)
         histories = finish(operator, clients)["histories"]
         assert len(histories) == len(disasters), histories
+        if seed == "hole":
+            rejoined = operator.printed_by("rejoin", str(operator.cluster["a1"].dir))
+            assert_shown("rejoin --data-dir", rejoined, {str(operator.cluster.dir): "/var/lib/tercet"})
+            assert_shown("recovery write-off", operator.printed_by("write-off"))
     shutil.rmtree(dir)
 
 

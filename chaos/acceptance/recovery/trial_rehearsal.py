@@ -1,6 +1,6 @@
 """The commands of docs/rehearsal.md work as they stand there, on other ports. Each exits with 0, or with the code in its comment.
 
-They print what that page shows, and what the runbooks show below the same commands.
+They print what that page shows, and what the runbooks show below the same commands. All other output in a runbook needs another trial.
 """
 
 import os
@@ -12,11 +12,10 @@ from pathlib import Path
 
 import pytest
 from kit.ports import free_port
-from kit.runbooks import Call, blocks, record, recorded, shows
+from kit.runbooks import RUNBOOKS, Call, blocks, compared_by_trials, record, recorded, shows
 from kit.surroundings import ROOT, TERCET
 
 REHEARSAL = "docs/rehearsal.md"
-RUNBOOKS = ["docs/disaster-recovery.md", "docs/backup.md"]
 
 
 def rehearse(dir: Path) -> list[Call]:
@@ -42,13 +41,16 @@ def differences(page: str, calls: list[Call], dir: Path) -> Iterator[str]:
     found = blocks((ROOT / page).read_text(encoding="utf-8"))
     assert any(block.output for block in found), f"{page} shows no output"
     data = re.compile(rf"(?:{re.escape(str(dir.resolve()))}/)?\bdata/")
+    elsewhere = compared_by_trials()
     for number, block in enumerate(found):
         if page == REHEARSAL:
             printed = {call.output for call in calls if call.block == str(number)}
         else:
             printed = {data.sub("/var/lib/tercet/", call.output) for call in calls if call.is_in(block)}
+        if not printed and block in elsewhere:
+            continue
         if block.output is not None and not any(shows(block.output, one) for one in printed):
-            instead = "--- or\n".join(sorted(printed - {""})) or "nothing: the rehearsal has no such command\n"
+            instead = "--- or\n".join(sorted(printed - {""})) or "nothing: neither the rehearsal nor another trial has this command\n"
             yield f"=== {page} shows below\n{block.commands}--- this output\n{block.output}--- but tercet has printed\n{instead}"
 
 

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from kit import CITY, GEO, NEAR_RTT_MS, REMOTE_LINES, Cluster, Node, cases, eventually, json_lines, named_stories, run_tercet, wait_for
-from kit.approvals import TABLE, People
+from kit.approvals import REASON, TABLE, People
+from kit.runbooks import assert_shown
 from kit.survivors import append, begin, fenced, holds, start, take_over
 
 
@@ -150,6 +151,8 @@ def older_copy(cluster: Cluster) -> None:
     assert "UNEXPLAINED" in plan and "last contact with a leader was at 20" in plan and "nothing is missing" not in plan, plan
     assert keys_at(remote) == ["geo"] and not geo_is_proven(remote)
     assert "UNEXPLAINED" in remote.says("certificate", "show")
+    assert_shown("c1:7201 --plan", plan)
+    assert_shown("certificate verify", remote.says("certificate", "verify", str(cluster.dir / "position.json")), {"journal j": "journal interbank"})
 
 
 def fork(cluster: Cluster) -> None:
@@ -177,16 +180,19 @@ def approved(cluster: Cluster) -> None:
     for name in cluster.nodes:
         wait_for(f"{name} has the table", lambda name=name: not people.may(name, "sun", "read", "--journal", "j")[0])
 
-    def take_over_at(name: str) -> None:
+    def take_over_at(name: str) -> str:
         plan = wait_for("a plan", lambda: (said := people.may(name, "li.wei", "takeover", "--plan", "--json"))[0] and said[1])
         confirm = ("takeover", "--confirm", json.loads(plan)["plan_hash"])
         wait_for("it needs an approval", lambda: "APPROVAL_NEEDED" in people.may(name, "li.wei", *confirm)[1])
         file = people.asks(name, "li.wei", *confirm)
+        names = {str(file): "takeover", REASON: "the city has no power"}
+        assert_shown("--ask takeover", people.printed, names)
         signatures = [people.signs(file, who) for who in ("wang.fang", "zhao.min")]
-        wait_for(f"{name} takes over", lambda: people.does(name, "li.wei", file, signatures, *confirm)[0])
+        assert_shown("approval sign takeover", people.printed, names)
+        return str(wait_for(f"{name} takes over", lambda: (said := people.does(name, "li.wei", file, signatures, *confirm))[0] and said[1]))
 
     cluster.kill(*CITY)
-    take_over_at("c1")
+    assert_shown("--approved takeover", take_over_at("c1"))
     start(cluster, *CITY)
     fenced(cluster, *CITY)
     cluster.kill("c1")
