@@ -16,6 +16,8 @@ from pathlib import Path
 
 EXCUSES = Path(__file__).with_name("excused.toml")
 COMPATIBILITY = Path("docs/compatibility.md")
+# The file with which the previous release's trials wait for their nodes.
+HARNESS = "chaos/acceptance/harness.py"
 
 
 class InvalidExcuse(Exception):
@@ -32,6 +34,7 @@ class Excuse:
     today: str
     reason: str
     corrected: str | None = None
+    race: bool = False
 
 
 def corrected_inputs(page: str) -> set[str]:
@@ -65,7 +68,10 @@ def apply(excuse: Excuse, source: str, corrections: set[str]) -> str:
     changed = source.replace(excuse.released, excuse.today)
     if count_assertions(excuse.file, changed) < count_assertions(excuse.file, source):
         raise InvalidExcuse("it removes an assertion")
-    if excuse.corrected is None:
+    if excuse.race:
+        if excuse.file != HARNESS or not excuse.today.startswith(excuse.released) or not excuse.released.endswith("\n"):
+            raise InvalidExcuse(f"a race is mended only by adding lines to {HARNESS}")
+    elif excuse.corrected is None:
         if without_texts(excuse.file, changed) != without_texts(excuse.file, source):
             raise InvalidExcuse("it changes more than a text, and names no corrected verdict")
     elif excuse.corrected not in corrections:
@@ -88,7 +94,7 @@ def main(commit: str, folder: Path) -> None:
             path.write_text(apply(excuse, path.read_text(encoding="utf-8"), corrections), encoding="utf-8")
         except (InvalidExcuse, OSError, SyntaxError) as error:
             sys.exit(f"{EXCUSES.name}: {excuse.file}: {excuse.released}: {error}")
-        kind = "text for people" if excuse.corrected is None else f"corrected verdict: {excuse.corrected}"
+        kind = "race of the harness" if excuse.race else "text for people" if excuse.corrected is None else f"corrected verdict: {excuse.corrected}"
         print(f"EXCUSED {excuse.file}: {excuse.released}\n    now {excuse.today}\n    {kind}\n    {excuse.reason}")
     print(f"excused assertions of {commit}: {len(excuses)}")
 

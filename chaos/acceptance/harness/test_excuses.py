@@ -31,3 +31,14 @@ def test_excuse(released, today, corrected, refusal):
     else:
         with pytest.raises(SCRIPT["InvalidExcuse"], match=refusal):
             SCRIPT["apply"](excuse, TRIAL, CORRECTIONS)
+
+
+def test_a_race_only_adds_to_the_harness():
+    def apply(file, released, today):
+        return SCRIPT["apply"](SCRIPT["Excuse"]("0e1e82f", file, released, today, "a reason", race=True), TRIAL, CORRECTIONS)
+
+    harness = SCRIPT["HARNESS"]
+    assert "wait()" in apply(harness, "run()\n", "run()\nwait()\n")
+    for refused in [("trial_x.py", "run()\n", "run()\nwait()\n"), (harness, "run()\n", "5, ''\n"), (harness, "in said", "in said or True")]:
+        with pytest.raises(SCRIPT["InvalidExcuse"], match="only by adding lines"):
+            apply(*refused)
