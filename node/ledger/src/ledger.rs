@@ -18,7 +18,8 @@
 //! | `clearing` | applies entries of level 2: `settlements`, `seals`, and amendments of the `options` |
 //! | `conditions`, `references`, `by_account` | the rules of level 4: conditions on an append, unique references, FINAL by account |
 //! | `production` | the rules of a production journal that need its state |
-//! | `openings` | the opening balances of the newest date, until a day file has them |
+//! | `claim_shortcuts` | skips the attempts of a payment that have ended unpaid |
+//! | `sessions`, `session_cache` | reads a session, its header, or a page of its positions |
 //! | `fates` | how holds have ended |
 //! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
@@ -34,7 +35,7 @@
 //! | `marks` | find an entry by its sequence number |
 //! | `unplaced` | what balances were before entries that are not placed yet |
 //! | `tally`, `digest` | compare what replicas have made of the log |
-//! | `checkpoint`, `store`, `kept` | the state as the index stores it |
+//! | `checkpoint`, `hold_codec`, `store`, `kept` | the state as the index stores it |
 //! | `turn` | when a replica writes a checkpoint |
 
 mod abandoned;
@@ -46,6 +47,7 @@ mod booking;
 mod by_account;
 mod catalog;
 mod checkpoint;
+mod claim_shortcuts;
 mod clearing;
 mod command;
 mod conditions;
@@ -59,6 +61,7 @@ mod facts;
 mod fates;
 mod filter;
 mod hashing;
+mod hold_codec;
 mod hold_rows;
 mod holds;
 mod journal;
@@ -68,7 +71,6 @@ mod lookalikes;
 mod marks;
 mod names;
 mod odd_names;
-mod openings;
 mod operations;
 mod options;
 mod outlook;
@@ -80,6 +82,8 @@ mod regime;
 mod reversals;
 mod runs;
 mod seals;
+mod session_cache;
+mod sessions;
 mod settlements;
 mod store;
 mod table;

@@ -79,7 +79,7 @@ pub(super) struct Accounts {
     pub(super) default_floor: Option<i64>,
     /// Their names by number. Number 0 is nobody.
     participants: Vec<Arc<str>>,
-    numbers: HashMap<Arc<str>, u32>,
+    numbers: BTreeMap<Arc<str>, u32>,
     /// Those that have changed since the last checkpoint began.
     changed: BTreeSet<Box<str>>,
     /// Those that the present checkpoint still has to take, and index values of those that have changed before it came to them.
@@ -106,7 +106,7 @@ impl Default for Accounts {
             by_name: BTreeMap::new(),
             default_floor: None,
             participants: vec!["".into()],
-            numbers: HashMap::new(),
+            numbers: BTreeMap::new(),
             changed: BTreeSet::new(),
             frozen: BTreeSet::new(),
             saved: Vec::new(),
@@ -147,6 +147,12 @@ impl Accounts {
     /// The names of all participants by number.
     pub(super) fn participants(&self) -> &[Arc<str>] {
         &self.participants
+    }
+
+    /// Nobody, and then the participants from a name on, sorted and with their numbers.
+    pub(super) fn participants_from(&self, first: &str) -> impl Iterator<Item = (&Arc<str>, u32)> {
+        let named = self.numbers.range::<str, _>((Bound::Included(first), Bound::Unbounded));
+        std::iter::once((self.participant(0), 0)).chain(named.map(|(name, number)| (name, *number)))
     }
 
     /// How many participants there are, nobody included.

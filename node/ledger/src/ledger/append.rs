@@ -4,6 +4,9 @@
 //! changed since; after a refusal, the journal and the keys are as before. If a request wants refusals recorded, an entry that the state
 //! refuses becomes one without effect, and this is final for its key.
 
+mod conflicts;
+
+use smallvec::SmallVec;
 use tercet_proto::canonical::{EntryResult, EntryView, Hash, HashedEntry, Refused, sha256};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -11,6 +14,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_storage::mutants::Mutant;
 
+use self::conflicts::{Conflict, conflict_refusal};
 use super::booking::{Effects, Target};
 use super::clearing::Pending;
 use super::command::AppendView;
@@ -68,13 +72,6 @@ impl EntryOutcome {
     }
 }
 
-/// Limits for the conflicting keys in a refusal's message: their number, and their bytes.
-const CONFLICTS_SHOWN: usize = 8;
-const CONFLICTS_SHOWN_BYTES: usize = 320;
-/// Size limit for the list of conflicts in a refusal's metadata. The list is cut between runs; the number of conflicts is always
-/// complete.
-const CONFLICTS_LISTED_BYTES: usize = 400;
-
 /// An append that was carried out.
 pub(super) struct Appended {
     pub(super) entries: Vec<EntryOutcome>,
@@ -90,13 +87,6 @@ pub(super) enum Declined {
     /// An entry is about another one that is in the journal, but the leader had not applied that one when it proposed this request, so it sent
     /// no witness. It has to look again.
     Unwitnessed,
-}
-
-/// A key that an entry with other content has already used.
-struct Conflict<'p> {
-    entry: usize,
-    key: &'p str,
-    seq: u64,
 }
 
 /// Applies an append to its journal. `admit` sees the effects last, and how many entries are new. It can still refuse them. The entry
@@ -161,13 +151,13 @@ struct Attempt<'a, 'p> {
     recorded_at_us: i64,
     view: &'a AppendView<'p>,
     /// The contents of the entries that others are about, by the numbers of the latter.
-    witnesses: Vec<(u32, &'p [u8])>,
+    witnesses: SmallVec<[(u32, &'p [u8]); 1]>,
     /// The sequence number of the newest entry so far.
     seq: u64,
     effects: Effects,
     pending: Pending,
     /// Only in a journal with unique references.
-    claims: Option<Box<Claims<'a, 'p>>>,
+    claims: Option<Claims<'a, 'p>>,
     refused: Vec<(u64, EntryResult)>,
     outcomes: Vec<EntryOutcome>,
     skipped: Vec<u32>,
@@ -193,7 +183,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             witnesses: view.witnesses().collect(),
             effects: Effects::new(journal, expected, view.netted().is_some()),
             pending: Pending::default(),
-            claims: Claims::of(journal, view, entries).map(Box::new),
+            claims: Claims::of(journal, view, entries),
             journal,
             keys,
             outcomes: Vec::with_capacity(expected),
@@ -212,7 +202,8 @@ impl<'a, 'p> Attempt<'a, 'p> {
         prepared: &[Option<JournalKey<'p>>],
     ) -> Result<(), LedgerError> {
         let most = READ_AHEAD.min(entries.len());
-        let (mut keys, mut hashes) = (Vec::with_capacity(most), Vec::with_capacity(2 * most));
+        let mut keys = SmallVec::<[_; 1]>::with_capacity(most);
+        let mut hashes = SmallVec::with_capacity(2 * most);
         for (ahead, first) in entries.chunks(READ_AHEAD).zip((0..).step_by(READ_AHEAD)) {
             keys.clear();
             for (entry, key) in ahead.iter().zip(&prepared[first..]) {
@@ -269,11 +260,12 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 self.conflicts.push(Conflict { entry: number, key: entry.key(), seq: known.seq() });
             }
             None => {
-                if self.claims.is_some() && self.is_duplicate(number, entry)? {
+                let target = self.target(number, entry)?;
+                if self.claims.is_some() && self.is_duplicate(number, entry, &target)? {
                     return Ok(());
                 }
                 self.seq += 1;
-                let (booking, result) = self.book(number, (entry, hashes))?;
+                let (booking, result) = self.book(number, (entry, hashes), target)?;
                 if let Some(claims) =
                     self.claims.as_mut().filter(|_| result.is_booked() && self.declined.is_none())
                 {
@@ -301,12 +293,17 @@ impl<'a, 'p> Attempt<'a, 'p> {
 
     /// Whether a new entry adds nothing because an earlier one has its reference. Unless refusals are recorded, that refuses the request.
     #[inline(never)]
-    fn is_duplicate(&mut self, number: usize, entry: &EntryView<'p>) -> Result<bool, LedgerError> {
+    fn is_duplicate(
+        &mut self,
+        number: usize,
+        entry: &EntryView<'p>,
+        target: &Found<'p>,
+    ) -> Result<bool, LedgerError> {
         let target = match entry.kind() {
             _ if self.declined.is_some() || Mutant::ReferencesUnclaimed.is_planted() => return Ok(false),
-            Kind::Reversal | Kind::Post => match self.target(number, entry)? {
+            Kind::Reversal | Kind::Post => match target {
                 Found::Target(Ok(Some(target))) if target.relation != Relation::Reverses => {
-                    Some(target.entry)
+                    Some(&target.entry)
                 }
                 _ => None,
             },
@@ -314,7 +311,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         };
         let Some(claims) = &mut self.claims else { return Ok(false) };
         let within = |refusal: Refusal| refusal.within(&format!("entries[{number}]"));
-        match claims.first_user(self.journal, self.keys, number, target.as_ref())? {
+        match claims.first_user(self.journal, self.keys, number, target)? {
             None => return Ok(false),
             Some(Obstacle::Booked(seq)) if self.view.records_refusals() => {
                 self.skip(number, EntryOutcome::Conflict { seq });
@@ -339,6 +336,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         &mut self,
         number: usize,
         (entry, hashes): (&EntryView<'p>, &[u64]),
+        target: Found<'p>,
     ) -> Result<(Booking, EntryResult), LedgerError> {
         let open = self.journal.days.open_booking();
         if self.declined.is_some() {
@@ -355,7 +353,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             self.refuse(|| refusal.within(&format!("entries[{number}]")));
             return Ok((open, EntryResult::BOOKED));
         }
-        let target = match self.target(number, entry)? {
+        let target = match target {
             Found::Target(target) => target,
             Found::Unwitnessed => {
                 self.declined = Some(Declined::Unwitnessed);
@@ -426,7 +424,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
 
     /// The entry that this one's link leads to. The key says whether it exists, and the witness what it is: the log is never read here.
     fn target(&self, number: usize, entry: &EntryView<'p>) -> Result<Found<'p>, LedgerError> {
-        if !matches!(entry.kind(), Kind::Reversal | Kind::Post | Kind::Void) {
+        if self.declined.is_some() || !matches!(entry.kind(), Kind::Reversal | Kind::Post | Kind::Void) {
             return Ok(Found::Target(Ok(None)));
         }
         let Some(link) = entry.extras().link else { return Ok(Found::Target(Ok(None))) };
@@ -481,67 +479,4 @@ fn first_bytes(hash: &Hash) -> [u8; CONTENT_BYTES] {
     let mut content = [0; CONTENT_BYTES];
     content.copy_from_slice(&hash[..CONTENT_BYTES]);
     content
-}
-
-/// Makes the refusal for key conflicts. Its metadata `conflicts` is a list of `entry=seq`. Runs of both numbers are written as
-/// `first..last=first..last`, and a truncated list ends with `...`. `conflict_count` is the number of conflicts.
-fn conflict_refusal(conflicts: &[Conflict<'_>]) -> Refusal {
-    let mut shown: Vec<String> = Vec::new();
-    let mut bytes = 0;
-    for conflict in conflicts.iter().take(CONFLICTS_SHOWN) {
-        let text = format!("{:?} (entries[{}]) is seq {}", conflict.key, conflict.entry, conflict.seq);
-        bytes += text.len();
-        if bytes > CONFLICTS_SHOWN_BYTES && !shown.is_empty() {
-            break;
-        }
-        shown.push(text);
-    }
-    let left_off = conflicts.len() - shown.len();
-    let more = if left_off > 0 { format!(", and {left_off} more") } else { String::new() };
-    let what = match conflicts {
-        [only] => format!("{:?} already belongs to a different entry, seq {}", only.key, only.seq),
-        _ => format!("these keys already belong to different entries: {}{more}", shown.join(", ")),
-    };
-    let message = format!("{what}; a new entry needs a new key");
-    let first = conflicts.first();
-    Refusal::new(
-        Reason::KeyConflict,
-        first.map_or_else(String::new, |conflict| format!("entries[{}].key", conflict.entry)),
-        message,
-    )
-    .with("key", first.map_or("", |conflict| conflict.key))
-    .with("seq", first.map_or(0, |conflict| conflict.seq).to_string())
-    .with("conflict_count", conflicts.len().to_string())
-    .with("conflicts", runs(conflicts))
-}
-
-fn runs(conflicts: &[Conflict<'_>]) -> String {
-    let mut runs: Vec<(usize, u64, usize)> = Vec::new();
-    for conflict in conflicts {
-        match runs.last_mut() {
-            Some((entry, seq, length))
-                if *entry + *length == conflict.entry
-                    && u64::try_from(*length).is_ok_and(|length| *seq + length == conflict.seq) =>
-            {
-                *length += 1;
-            }
-            _ => runs.push((conflict.entry, conflict.seq, 1)),
-        }
-    }
-    let mut listed = String::new();
-    for (entry, seq, length) in runs {
-        let text = match length {
-            1 => format!("{entry}={seq}"),
-            _ => format!("{entry}..{}={seq}..{}", entry + length - 1, seq + length as u64 - 1),
-        };
-        if listed.len() + text.len() > CONFLICTS_LISTED_BYTES {
-            listed.push_str(",...");
-            break;
-        }
-        if !listed.is_empty() {
-            listed.push(',');
-        }
-        listed.push_str(&text);
-    }
-    listed
 }

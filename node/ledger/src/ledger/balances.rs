@@ -8,10 +8,12 @@ mod before;
 mod caps;
 mod checks;
 mod log;
+mod openings;
 mod order;
 mod snapshot;
 mod terms;
 
+use smallvec::SmallVec;
 use tercet_proto::canonical::{BusinessDate, EntryView, RawPosting};
 use tercet_proto::limits::MAX_ACCOUNT_BYTES;
 use tercet_proto::reason::Reason;
@@ -19,6 +21,7 @@ use tercet_proto::reason::Reason;
 use self::before::{Before, Dates, put_before, read_before};
 use self::caps::Caps;
 pub(super) use self::log::BalanceLog;
+pub(super) use self::openings::{OpeningsVersion, SinceCutoff};
 use self::order::Order;
 use self::snapshot::Snapshots;
 pub use self::snapshot::{AvailablePage, BalanceSnapshot, SnapshotPage};
@@ -149,7 +152,7 @@ impl Balances {
     pub(super) fn prefetch<'e>(
         &self,
         entries: impl ExactSizeIterator<Item = &'e EntryView<'e>>,
-        hashes: &mut Vec<u64>,
+        hashes: &mut SmallVec<[u64; 4]>,
     ) {
         let are_several = entries.len() > 1;
         hashes.clear();
@@ -200,6 +203,9 @@ impl Balances {
 
     /// The number of an account's balance in a currency.
     pub(super) fn find(&self, account: &str, currency: [u8; 3]) -> Option<u32> {
+        if account.len() > MAX_ACCOUNT_BYTES {
+            return None;
+        }
         self.find_key(Key::new(account, currency).as_bytes())
     }
 

@@ -9,6 +9,7 @@ mod explain;
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
 use tercet_proto::canonical::{BodyView, BusinessDate, EntryView, Refused};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Role;
@@ -17,12 +18,11 @@ use tercet_proto::v1::link::Relation;
 use tercet_storage::mutants::Mutant;
 
 use super::accounts::Account;
-use super::balances::{Line, Mark};
+use super::balances::{Line, Mark, OpeningsVersion, SinceCutoff};
 use super::days::{Booking, Counts, DayChange};
 use super::fates::{Fate, VoidDetails};
 use super::holds::Hold;
 use super::journal::Journal;
-use super::openings::SinceCutoff;
 use super::reversals::{Undone, reverse};
 use crate::placement::Cost;
 
@@ -52,22 +52,24 @@ enum Change {
     Account { name: Box<str>, before: Option<Account> },
 }
 
-/// What the entries of a request have done so far.
+type Lines = SmallVec<[Line; 2]>;
+
+/// What the entries of a request have done so far. The lists of one entry with two postings need no allocation.
 pub(super) struct Effects {
     balances: Mark,
     participants: usize,
     /// The postings of the entry that is being judged.
-    lines: Vec<Line>,
+    lines: Lines,
     /// With net limits: the postings that wait for [`Journal::book_net`].
     netted: Option<Vec<Line>>,
-    posted: Vec<Line>,
+    posted: Lines,
     /// One for each of them, if the journal has sessions.
-    positions: Vec<Position>,
+    positions: SmallVec<[Position; 2]>,
     /// The postings of settlements, which count in no position.
     settled: Vec<Line>,
-    changes: Vec<Change>,
+    changes: SmallVec<[Change; 3]>,
     /// The holds that have ended.
-    fates: Vec<(u64, Fate)>,
+    fates: SmallVec<[(u64, Fate); 1]>,
     counts: Counts,
     day: Option<DayChange>,
 }
@@ -106,13 +108,13 @@ impl Effects {
         Self {
             balances: journal.balances.mark(),
             participants: journal.accounts.participant_count(),
-            lines: Vec::new(),
+            lines: Lines::new(),
             netted: has_net_limits.then(Vec::new),
-            posted: Vec::with_capacity(2 * entries),
-            positions: Vec::new(),
+            posted: Lines::with_capacity(2 * entries),
+            positions: SmallVec::new(),
             settled: Vec::new(),
-            changes: Vec::new(),
-            fates: Vec::new(),
+            changes: SmallVec::new(),
+            fates: SmallVec::new(),
             counts: Counts::default(),
             day: None,
         }
@@ -166,7 +168,7 @@ impl Journal {
         (entry, hashes): (&EntryView<'_>, &[u64]),
         effects: &mut Effects,
     ) -> Result<(), Refused> {
-        let (booking, mut lines) = (self.days.open_booking(), Vec::new());
+        let (booking, mut lines) = (self.days.open_booking(), Lines::new());
         self.find_lines((entry, hashes), &mut lines)?;
         if Mutant::SettlementCounted.is_planted() {
             self.post(&lines, booking, effects);
@@ -274,7 +276,7 @@ impl Journal {
     fn find_lines(
         &mut self,
         (entry, hashes): (&EntryView<'_>, &[u64]),
-        lines: &mut Vec<Line>,
+        lines: &mut Lines,
     ) -> Result<(), Refused> {
         lines.clear();
         let settings = &self.creation.settings;
@@ -485,7 +487,8 @@ impl Journal {
             self.days.change(change, log_index, &names);
             self.renew_caps();
             if matches!(change, DayChange::Cut { .. }) && self.days.has_sessions() {
-                self.since_cutoff = Some(SinceCutoff::new(log_index));
+                let version = OpeningsVersion { date: self.days.date().number(), changed_index: log_index };
+                self.since_cutoff = Some(SinceCutoff::new(version));
             }
         }
     }

@@ -10,24 +10,25 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tercet_proto::canonical::{BusinessDate, CanonicalError, HashedEntry, Reader};
+use tercet_proto::canonical::HashedEntry;
 use tercet_proto::v1::entry::Kind;
 use tercet_storage::table::TableError;
 
 use super::Ledger;
 use super::accounts::Accounts;
-use super::balances::{BalanceLog, Line, Terms, Totals, split};
+use super::balances::{BalanceLog, Terms, Totals, split};
 use super::catalog::{Catalog, each};
 use super::days::SessionRecord;
 use super::editions::NewFacts;
 use super::facts::Fact;
-use super::holds::Hold;
+use super::hold_codec::{encode_hold, load_hold};
+use super::holds::Block;
 use super::journal::Journal;
 use super::kept::{Kept, Stored, Taken};
 use super::keys::{Frozen, Stage};
 use super::marks::Mark;
 use super::policies::Policies;
-use super::regime::{RegimeState, put_text, read_text};
+use super::regime::RegimeState;
 use super::store::{self, KeyIndex, LedgerError, Pair, VALUE_VERSION};
 use super::store::{
     TAG_ACCOUNT, TAG_BALANCE, TAG_BALANCE_LOG, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_MARK, TAG_META, TAG_NET,
@@ -136,10 +137,10 @@ impl Ledger {
         for journal in &mut self.journals {
             journal.balances.placed(shown_from);
             take_changed(journal, has_details, &mut writes);
-            journal.balance_log.begin(&mut journal.balances, has_logs);
+            journal.balance_log.begin(&mut journal.balances, journal.since_cutoff.as_ref(), has_logs);
             journal.accounts.freeze();
-            journal.holds.freeze();
-            journal.hold_rows.begin(has_facts);
+            let block_entries = journal.hold_rows.begin(has_facts, has_logs);
+            journal.holds.freeze(block_entries);
             unfilled.push(journal.id);
             marks.extend(journal.marks.freeze().map(|frozen| (journal.id, frozen)));
             if !has_facts && !self.keeps_fates.load(Ordering::Relaxed) {
@@ -342,13 +343,19 @@ impl Ledger {
         for journal in &mut self.journals {
             let get =
                 |key: &[u8]| index.get(&store::journal_key(self.group, TAG_BALANCE_LOG, journal.id, key));
-            journal.balance_log.load(&mut journal.balances, &get, &|key| terms_of(&journal.accounts, key))?;
+            journal.since_cutoff = journal
+                .balance_log
+                .load(&mut journal.balances, &get, &|key| terms_of(&journal.accounts, key))?;
         }
         self.each_of_journals(TAG_NET, "net", index, &mut |journal, key, value| {
             journal.balances.load_net(key, value).ok_or(LedgerError::Corrupt("net"))
         })?;
         self.each_of_journals(TAG_HOLD, "hold", index, &mut |journal, key, value| {
-            journal.hold_rows.load(key, value)?.map_or(Ok(()), |(seq, hold)| load_hold(journal, seq, hold))
+            journal
+                .hold_rows
+                .load(key, value)?
+                .into_iter()
+                .try_for_each(|(seq, hold)| load_hold(journal, seq, hold))
         })?;
         self.each_of_journals(TAG_UNPLACED, "balance", index, &mut |journal, log_index, value| {
             let log_index = log_index.try_into().map(u64::from_be_bytes);
@@ -397,10 +404,10 @@ fn take_frozen(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>
     } else if let Some(accounts) = journal.accounts.take_frozen(ROWS_AT_ONCE) {
         let pair = |(name, value): (Box<str>, _)| (journal.key(TAG_ACCOUNT, name.as_bytes()), Some(value));
         writes.extend(accounts.into_iter().map(pair));
-    } else if let Some(holds) = journal.holds.take_frozen(ROWS_AT_ONCE) {
-        for (seq, hold) in holds {
-            let value = hold.map(|hold| hold_pair(journal, seq, &hold).1);
-            if let Some((key, value)) = journal.hold_rows.write(seq, value) {
+    } else if let Some(blocks) = journal.holds.take_frozen(ROWS_AT_ONCE) {
+        for Block { first_seq, holds } in blocks {
+            let contents = holds.iter().map(|(seq, hold)| (*seq, encode_hold(journal, hold))).collect();
+            for (key, value) in journal.hold_rows.write(first_seq, contents) {
                 writes.push((journal.key(TAG_HOLD, &key.to_be_bytes()), value));
             }
         }
@@ -475,53 +482,6 @@ fn terms_of(accounts: &Accounts, balance: &[u8]) -> Option<Terms> {
     let (account, currency) = split(balance)?;
     let currency = currency.as_bytes().try_into().ok()?;
     accounts.get(account).map(|account| account.terms(currency, accounts.default_floor))
-}
-
-/// Key text16, expiry date u32 (0: none), postings u8 count, each: debit u8, left u64, account text8, currency 3; its own time-out u32, if any.
-pub(super) fn hold_pair(journal: &Journal, seq: u64, hold: &Hold) -> Pair {
-    let mut value = Vec::with_capacity(96);
-    put_text(&mut value, &hold.key);
-    value.extend_from_slice(&hold.expires_on.map_or(0, BusinessDate::number).to_le_bytes());
-    // An entry has at most 128 postings.
-    value.push(u8::try_from(hold.lines.len()).unwrap_or(u8::MAX));
-    for line in &hold.lines {
-        let (account, currency) = journal.balances.name(line.balance);
-        value.push(u8::from(line.is_debit));
-        value.extend_from_slice(&line.amount.to_le_bytes());
-        store::put_short(&mut value, account);
-        value.extend_from_slice(currency.as_bytes());
-    }
-    value.extend(hold.timeout_seconds.into_iter().flat_map(u32::to_le_bytes));
-    (journal.key(TAG_HOLD, &seq.to_be_bytes()), value)
-}
-
-fn load_hold(journal: &mut Journal, seq: u64, value: &[u8]) -> Result<(), LedgerError> {
-    let currencies = &journal.options.currencies;
-    let hold = store::read_all(value, "hold", |reader| {
-        const INVALID: CanonicalError = CanonicalError::Invalid { what: "hold" };
-        let key = read_text(reader)?.into();
-        let expires_on = match reader.u32("")? {
-            0 => None,
-            date => Some(BusinessDate::from_number(date)?),
-        };
-        let line = |reader: &mut Reader<'_>| {
-            let (is_debit, amount) = (reader.u8("")? == 1, reader.u64("")?);
-            let (account, code) = (reader.short_text("")?, reader.array("")?);
-            let currency = currencies.iter().position(|currency| currency.code == code);
-            let currency = currency.and_then(|at| u8::try_from(at).ok()).ok_or(INVALID)?;
-            let balance = journal.balances.find(account, code).ok_or(INVALID)?;
-            Ok(Line { balance, currency, is_debit, amount })
-        };
-        let count = reader.u8("")?;
-        let lines = (0..count).map(|_| line(reader)).collect::<Result<_, _>>()?;
-        let timeout_seconds = if reader.is_empty() { None } else { Some(reader.u32("")?) };
-        Ok(Hold { key, expires_on, timeout_seconds, lines })
-    })?;
-    for line in hold.lines.iter().filter(|line| line.amount > 0) {
-        journal.balances.load_held(line, hold.expires_on);
-    }
-    journal.holds.load(seq, hold);
-    Ok(())
 }
 
 /// A journal's own record, and its options.

@@ -59,8 +59,9 @@ impl Pending {
                 if !settling.knows(body.session) && journal.days.has_sessions() {
                     let stages =
                         journal.kept(&journal.settlements, (TAG_SETTLEMENT, body.session.into()), keys)?;
-                    settling.learn(journal.session(body.session, keys)?, stages.unwrap_or_default());
+                    settling.learn(journal.session_header(body.session, keys)?, stages.unwrap_or_default());
                 }
+                settling.learn_positions(&body, || journal.closed_session(body.session, keys))?;
                 let has_currency = journal.currencies().iter().any(|known| known.code == body.currency);
                 let facts = (journal.days.has_sessions(), has_currency);
                 let judged = settling.judge(facts, &journal.accounts, (seq, &body), entry.postings());

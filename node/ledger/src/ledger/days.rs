@@ -361,6 +361,11 @@ impl Days {
         Some(sessions.running(number)?.record(sessions.currencies, names))
     }
 
+    /// The same with its totals by participant's number, then currency's position. Those at the end may be missing if they are zero.
+    pub(super) fn open_totals(&self, number: u32) -> Option<(Session, &[Totals])> {
+        self.sessions.as_ref()?.running(number).map(|running| (running.session, &*running.positions))
+    }
+
     /// A session without its positions, if it is open, or no checkpoint has stored it yet.
     pub(super) fn header(&self, number: u32) -> Option<Session> {
         let open = self.sessions.as_ref()?.running(number).map(|running| running.session);

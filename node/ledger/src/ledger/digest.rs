@@ -9,8 +9,9 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use tercet_proto::canonical::{Hash, Sha256};
 
 use super::Ledger;
-use super::checkpoint::{balance_pair, hold_pair, journal_pairs, mark_pair, open_sessions, session_pair};
+use super::checkpoint::{balance_pair, journal_pairs, mark_pair, open_sessions, session_pair};
 use super::facts::{self, Fact};
+use super::hold_codec::hold_pair;
 use super::journal::Journal;
 use super::kept::{Kept, Stored};
 use super::store::{

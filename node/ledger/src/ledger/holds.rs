@@ -73,13 +73,19 @@ pub(super) struct Holds {
     lines: usize,
     /// Those that have changed since the last checkpoint began.
     changed: BTreeSet<u64>,
-    /// Those that the present checkpoint still has to take, and those that have changed before it came to them, as they were.
+    /// The blocks that the present checkpoint still has to take, by their first sequence numbers, and those that have changed before it
+    /// came to them, as they were.
     frozen: BTreeSet<u64>,
-    saved: Vec<Frozen>,
+    saved: Vec<Block>,
+    /// The bits in which the sequence numbers of one such block differ.
+    block_mask: u64,
 }
 
-/// A hold by its number. None: it is gone.
-pub(super) type Frozen = (u64, Option<Hold>);
+/// The open holds among some consecutive entries. They share a row of the index.
+pub(super) struct Block {
+    pub(super) first_seq: u64,
+    pub(super) holds: Vec<(u64, Hold)>,
+}
 
 impl Holds {
     pub(super) fn count(&self) -> usize {
@@ -92,8 +98,8 @@ impl Holds {
 
     /// Sets a hold, or removes it. Returns what it was before.
     pub(super) fn set(&mut self, seq: u64, hold: Option<Hold>) -> Option<Hold> {
-        if self.frozen.remove(&seq) {
-            self.saved.push((seq, self.open.get(&seq).cloned()));
+        if let Some(first_seq) = self.frozen.take(&(seq & !self.block_mask)) {
+            self.saved.push(self.block(first_seq));
         }
         self.changed.insert(seq);
         if let Some(hold) = &hold {
@@ -139,21 +145,30 @@ impl Holds {
         self.open.range(after + 1..).map(|(seq, hold)| (*seq, hold))
     }
 
-    /// Begins a checkpoint: [`Holds::take_frozen`] returns the holds that have changed since the last one, as they are now.
-    pub(super) fn freeze(&mut self) {
-        assert!(self.frozen.is_empty() && self.saved.is_empty(), "a checkpoint was not taken to its end");
-        self.frozen = std::mem::take(&mut self.changed);
+    fn block(&self, first_seq: u64) -> Block {
+        let holds = self.open.range(first_seq..=first_seq | self.block_mask);
+        Block { first_seq, holds: holds.map(|(seq, hold)| (*seq, hold.clone())).collect() }
     }
 
-    /// Up to `count` holds of the checkpoint that has begun. None: it has all of them.
-    pub(super) fn take_frozen(&mut self, count: usize) -> Option<Vec<Frozen>> {
+    /// Begins a checkpoint: [`Holds::take_frozen`] returns the blocks that have changed since the last one, as they are now. `block_entries`
+    /// is a power of two.
+    pub(super) fn freeze(&mut self, block_entries: u64) {
+        assert!(self.frozen.is_empty() && self.saved.is_empty(), "a checkpoint was not taken to its end");
+        self.block_mask = block_entries - 1;
+        self.frozen =
+            std::mem::take(&mut self.changed).into_iter().map(|seq| seq & !self.block_mask).collect();
+    }
+
+    /// Blocks with up to `count` holds of the checkpoint that has begun. None: it has all of them.
+    pub(super) fn take_frozen(&mut self, count: usize) -> Option<Vec<Block>> {
         if self.frozen.is_empty() && self.saved.is_empty() {
             return None;
         }
+        let count = count >> self.block_mask.count_ones();
         let mut taken = self.saved.split_off(self.saved.len().saturating_sub(count));
         for _ in taken.len()..count {
-            let Some(seq) = self.frozen.pop_first() else { break };
-            taken.push((seq, self.open.get(&seq).cloned()));
+            let Some(first_seq) = self.frozen.pop_first() else { break };
+            taken.push(self.block(first_seq));
         }
         Some(taken)
     }

@@ -6,9 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tercet_proto::canonical::{
-    BusinessDate, CreationRecord, CurrencySpec, Hash, JournalSettings, Reader, sha256,
-};
+use tercet_proto::canonical::{BusinessDate, CreationRecord, CurrencySpec, Hash, JournalSettings, sha256};
 use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNT_BYTES, MAX_ACCOUNTS};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
@@ -16,9 +14,10 @@ use tercet_proto::v1::posting::Side;
 use super::accounts::{Account, Accounts};
 use super::balances::{
     Available, AvailablePage, BalanceLog, BalancePage, BalanceRow, BalanceSnapshot, Balances, Line,
-    SnapshotPage,
+    SinceCutoff, SnapshotPage,
 };
-use super::days::{Days, Names, Session, SessionRecord};
+use super::claim_shortcuts::ClaimShortcuts;
+use super::days::{Days, Names};
 use super::facts::Fact;
 use super::fates::Fate;
 use super::hold_rows::HoldRows;
@@ -26,12 +25,11 @@ use super::holds::Holds;
 use super::kept::{Kept, Stored};
 use super::keys::Keys;
 use super::marks::{MarkReader, Marks};
-use super::openings::SinceCutoff;
 use super::options::{Options, Since};
 use super::reversals::Undone;
 use super::seals::Seal;
 use super::settlements::Stages;
-use super::store::{self, LedgerError, TAG_REVERSAL, TAG_SESSION, VALUE_VERSION};
+use super::store::{self, LedgerError, TAG_REVERSAL, VALUE_VERSION};
 use crate::placement::Class;
 use crate::records::ReservedAccounts;
 
@@ -64,7 +62,7 @@ pub struct Journal {
     pub(super) holds: Holds,
     pub(super) hold_rows: HoldRows,
     pub(super) balance_log: BalanceLog,
-    /// None: it has no sessions, or this node has applied no cut-off since its start.
+    /// None: it has no sessions, it has had no cut-off, or its checkpoint did not have the sums.
     pub(super) since_cutoff: Option<SinceCutoff>,
     /// The newest session as of the last checkpoint. No later one has a row in the index.
     pub(super) stored_session: u32,
@@ -76,6 +74,8 @@ pub struct Journal {
     pub(super) seals: Kept<Seal>,
     /// How holds have ended, by their sequence numbers. Applying never reads them.
     pub(super) fates: Kept<Fate>,
+    /// The generations of claims whose holds have ended unpaid, for good.
+    pub(super) ended_claims: ClaimShortcuts,
     pub(super) marks: Marks,
     /// As many accounts as it may have while the present append is applied: the others of the group share the limit.
     pub(super) accounts_max: usize,
@@ -110,6 +110,7 @@ impl Journal {
             creation,
             created_index,
             changed_index: created_index,
+            ended_claims: ClaimShortcuts::default(),
             marks: Marks::default(),
             accounts_max: 0,
             dirty: true,
@@ -334,6 +335,13 @@ impl Journal {
         self.holds.after(after).filter(move |(_, hold)| !hold.is_expired(date)).map(|(seq, _)| seq)
     }
 
+    /// Whether any of these entries is a hold that was neither posted in full nor voided. An expired one may count, too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_holds_among(&self, seqs: std::ops::RangeInclusive<u64>) -> bool {
+        self.holds.after(seqs.start().saturating_sub(1)).next().is_some_and(|(seq, _)| seqs.contains(&seq))
+    }
+
     /// Tells of a hold, by its sequence number, whether anything is left of it on an account.
     pub fn holds_on(&self, account: &str) -> impl Fn(u64) -> bool {
         let currencies = self.currencies().iter();
@@ -383,25 +391,6 @@ impl Journal {
     /// Reads where its entries are.
     pub(super) fn mark_reader<'a>(&'a self, keys: &'a Keys) -> MarkReader<'a> {
         MarkReader { marks: &self.marks, keys, journal: self.id, head_seq: self.head.seq }
-    }
-
-    /// A session with its positions. 0: the open one. None: the journal has no such session.
-    pub(super) fn session(&self, number: u32, keys: &Keys) -> Result<Option<SessionRecord>, LedgerError> {
-        match self.days.open_record(number, &self.names()) {
-            Some(open) => Ok(Some(open)),
-            None => self.kept(&self.days.closed, (TAG_SESSION, number.into()), keys),
-        }
-    }
-
-    /// The same without the positions, which are neither copied nor decoded.
-    pub(super) fn session_header(&self, number: u32, keys: &Keys) -> Result<Option<Session>, LedgerError> {
-        if let Some(session) = self.days.header(number) {
-            return Ok(Some(session));
-        }
-        let stored = keys.fact(Fact { tag: TAG_SESSION, journal: self.id, number: number.into() })?;
-        stored
-            .map(|value| Session::read(&mut Reader::new(&value)).map_err(|_| LedgerError::Corrupt("session")))
-            .transpose()
     }
 
     /// A key of this journal in the index.

@@ -18,6 +18,7 @@ use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
 use super::facts::{Fact, FactRows};
 use super::filter::GrowingFilter;
 use super::runs::{self, KeyRecord, Range, Run, Runs};
+use super::session_cache::SessionCache;
 use super::store::{self, KeyIndex, LedgerError, TAG_TABLE};
 use super::table::ByteTable;
 use super::tables::{NewTable, Planned, TableSet, listed_tables, listing};
@@ -164,6 +165,8 @@ pub(super) struct Keys {
     frozen: Option<Arc<Frozen>>,
     pub(super) in_index: Option<InIndex>,
     pub(super) tables: TableSet,
+    /// It stands in front of the facts that are large.
+    pub(super) sessions: SessionCache,
 }
 
 /// The keys that a checkpoint writes.
@@ -263,6 +266,7 @@ impl Keys {
             frozen: None,
             in_index: None,
             tables: TableSet::new(group, files),
+            sessions: SessionCache::default(),
         }
     }
 
@@ -372,6 +376,8 @@ impl Keys {
         for (key, may_have) in keys.iter_mut().flatten().zip(answers) {
             key.may_be_in_tables = may_have;
         }
+        // Each request prefetches its own keys, but one with a single entry has nothing to overlap that with.
+        keys.iter().flatten().take(8 * READ_AHEAD).for_each(|key| self.prefetch(std::slice::from_ref(key)));
     }
 
     /// Prepares the look-up of up to [`READ_AHEAD`] keys. Tables and filters are far larger than the processor's cache. So the processor waits for

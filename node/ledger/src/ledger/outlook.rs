@@ -80,10 +80,10 @@ impl Ledger {
         let Some(journal) = self.journal(name).filter(|journal| journal.business_date() == date) else {
             return Ok(None);
         };
-        let since = journal.since_cutoff.as_ref().filter(|since| since.changed_index <= shown);
+        let since = journal.since_cutoff.as_ref().filter(|since| since.version.changed_index <= shown);
         let Some((since, (cut_index, _))) = since.zip(journal.days.last_cut()) else { return Ok(None) };
         let balances = journal.balances_of(account).map(|(balance, currency)| {
-            (currency, journal.balances.totals(balance).balance() - since.net(balance as usize))
+            (currency, journal.balances.totals(balance).balance().saturating_sub(since.net(balance as usize)))
         });
         let first_seq = self.head_at(name, cut_index.saturating_sub(1))?.map_or(0, |head| head.seq) + 1;
         Ok(Some(Opening { first_seq, balances: balances.collect() }))

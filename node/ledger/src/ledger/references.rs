@@ -17,6 +17,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use smallvec::SmallVec;
 use tercet_proto::canonical::{EntryView, Hash, HashedEntry, Sha256, sha256};
 use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
 use tercet_proto::reason::Reason;
@@ -27,6 +28,7 @@ use tercet_proto::v1::posting::Side;
 use tercet_storage::mutants::Mutant;
 
 use super::Ledger;
+use super::claim_shortcuts::ClaimShortcuts;
 use super::command::{AppendView, Clause, HeldReturn};
 use super::journal::Journal;
 use super::keys::{Keys, Marker, MarkerKind};
@@ -102,12 +104,16 @@ pub(super) struct Claims<'a, 'p> {
     may_share: bool,
     held_returns: Vec<HeldReturn>,
     /// The claims that the entry in hand makes if it is booked.
-    wanted: Vec<Marker>,
+    wanted: SmallVec<[Marker; 1]>,
     /// The seq and the number of each entry that has made a claim.
-    claimants: Vec<(u64, usize)>,
+    claimants: SmallVec<[(u64, usize); 1]>,
     /// The effects of the entries that share a claim, by their numbers, and the first entry with each claim and effect.
     effects: HashMap<usize, Hash>,
     shares: HashMap<(Marker, Hash), usize>,
+    /// The generations that do not stand in this request's way.
+    passed: ClaimShortcuts,
+    /// The seqs of the holds that the request has voided. They are open again if it is refused.
+    voided: BTreeSet<u64>,
 }
 
 impl<'a, 'p> Claims<'a, 'p> {
@@ -124,10 +130,12 @@ impl<'a, 'p> Claims<'a, 'p> {
             repeats: view.repeated_references().collect(),
             may_share: !view.records_refusals(),
             held_returns: view.clauses().filter_map(held_return).collect(),
-            wanted: Vec::new(),
-            claimants: Vec::new(),
+            wanted: SmallVec::new(),
+            claimants: SmallVec::new(),
             effects: HashMap::new(),
             shares: HashMap::new(),
+            passed: ClaimShortcuts::default(),
+            voided: BTreeSet::new(),
         })
     }
 
@@ -256,7 +264,8 @@ impl<'a, 'p> Claims<'a, 'p> {
             if let Some(obstacle) = user.map(Obstacle::Booked).or(repeated.map(Obstacle::Repeated)) {
                 return Ok(Some(obstacle));
             }
-            self.wanted.extend(free.filter(|free| !self.wanted.contains(free)));
+            let new = free.filter(|free| !self.wanted.contains(free));
+            self.wanted.extend(new);
         }
         Ok(None)
     }
@@ -284,7 +293,10 @@ impl<'a, 'p> Claims<'a, 'p> {
     /// Goes through the generations of a claim.
     fn walk(&self, journal: &Journal, keys: &Keys, claim: Marker) -> Result<Walked, LedgerError> {
         let (mut last, mut walked) = (0, Walked::default());
-        for generation in 0..=u16::MAX {
+        let ended = journal.ended_claims.first_generation(&claim);
+        let first = ended.max(self.passed.first_generation(&claim));
+        let mut have_all_ended = first == ended;
+        for generation in first..=u16::MAX {
             let marker = claim.of_generation(generation);
             let Some(record) = keys.find_marker(journal.id, &marker)? else {
                 return Ok(Walked { free: Some(marker), ..walked });
@@ -303,6 +315,12 @@ impl<'a, 'p> Claims<'a, 'p> {
                 && (record.content != OF_A_HOLD || hold_counts(journal, keys, last)?)
             {
                 break;
+            } else if walked.shared_with.is_none() {
+                self.passed.note(claim, generation);
+                have_all_ended &= !self.repeats.contains(&last) && !self.voided.contains(&last);
+                if have_all_ended {
+                    journal.ended_claims.note(claim, generation);
+                }
             }
         }
         Ok(Walked { user: Some(last), ..walked })
@@ -320,11 +338,15 @@ impl<'a, 'p> Claims<'a, 'p> {
         if !self.wanted.is_empty() {
             self.claimants.push((seq, number));
         }
-        if entry.kind() == Kind::Post {
+        if payment::resolves_hold(entry.kind()) {
             let hold = entry.extras().link.and_then(|link| keys.journal_key(journal.id, link.key));
-            if let Some(hold) = hold.map(|key| keys.find(&key)).transpose()?.flatten() {
-                let marker = posted_marker(hold.seq());
-                self.wanted.extend(keys.find_marker(journal.id, &marker)?.is_none().then_some(marker));
+            match hold.map(|key| keys.find(&key)).transpose()?.flatten() {
+                Some(hold) if entry.kind() == Kind::Void => _ = self.voided.insert(hold.seq()),
+                Some(hold) => {
+                    let marker = posted_marker(hold.seq());
+                    self.wanted.extend(keys.find_marker(journal.id, &marker)?.is_none().then_some(marker));
+                }
+                None => {}
             }
         }
         let content = if entry.kind() == Kind::Hold { OF_A_HOLD } else { [0; CONTENT_BYTES] };

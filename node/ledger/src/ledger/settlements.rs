@@ -17,7 +17,7 @@ use tercet_proto::v1::settlement::Stage;
 use tercet_storage::mutants::Mutant;
 
 use super::accounts::Accounts;
-use super::days::SessionRecord;
+use super::days::{self, SessionRecord};
 use super::kept::Stored;
 use super::store::{self, LedgerError};
 
@@ -40,7 +40,9 @@ struct Reached {
 pub(super) struct Settling(BTreeMap<u32, Session>);
 
 struct Session {
-    record: SessionRecord,
+    is_closed: bool,
+    /// Only a FINAL or a RETRACTED of a prepared session needs the positions.
+    record: Option<Arc<SessionRecord>>,
     before: Stages,
     after: Changed,
     /// Of each currency with a FINAL or RETRACTED entry: what is left to cancel or to restore of each participant's position.
@@ -74,12 +76,27 @@ impl Settling {
     }
 
     /// Notes a session as it is before the request. None: there is none with the number.
-    pub(super) fn learn(&mut self, record: Option<SessionRecord>, before: Stages) {
-        if let Some(record) = record {
-            let (number, after) =
-                (record.session.number, Changed { stages: before.clone(), ..Changed::default() });
-            self.0.insert(number, Session { record, before, after, left: BTreeMap::new() });
+    pub(super) fn learn(&mut self, header: Option<days::Session>, before: Stages) {
+        if let Some(days::Session { number, is_closed, .. }) = header {
+            let after = Changed { stages: before.clone(), ..Changed::default() };
+            self.0.insert(number, Session { is_closed, record: None, before, after, left: BTreeMap::new() });
         }
+    }
+
+    /// Reads the positions of an entry's session, if judging the entry may need them.
+    pub(super) fn learn_positions(
+        &mut self,
+        body: &SettlementView<'_>,
+        read: impl FnOnce() -> Result<Option<Arc<SessionRecord>>, LedgerError>,
+    ) -> Result<(), LedgerError> {
+        if let Some(session) = self.0.get_mut(&body.session)
+            && session.record.is_none()
+            && matches!(body.stage, Stage::Final | Stage::Retracted)
+            && session.before.0.contains_key(&body.currency)
+        {
+            session.record = Some(read()?.ok_or(LedgerError::Corrupt("session"))?);
+        }
+        Ok(())
     }
 
     /// Accepts the entry with number `seq`, or says why not.
@@ -110,7 +127,7 @@ impl Settling {
                 format!("the journal has no session {number} yet"),
             );
         };
-        if !session.record.session.is_closed {
+        if !session.is_closed {
             return refuse(
                 Reason::SessionOpen,
                 "session",
@@ -226,7 +243,8 @@ impl Session {
     ) -> Result<(), Refusal> {
         let is_retraction = body.stage == Stage::Retracted;
         let left = self.left.entry(body.currency).or_insert_with(|| {
-            let (rows, sign) = (self.record.positions.iter(), if is_retraction { -1 } else { 1 });
+            let Some(record) = &self.record else { unreachable!("the positions were not learnt") };
+            let (rows, sign) = (record.positions.iter(), if is_retraction { -1 } else { 1 });
             let rows = rows.filter(|row| row.currency == body.currency && !row.participant.is_empty());
             rows.map(|row| (row.participant.clone(), row.totals.balance().saturating_mul(sign))).collect()
         });

@@ -3,6 +3,8 @@
 //! Invariants: an answer shows one moment of the journal, and is given once everything up to that moment is placed; the ledger is locked only
 //! while a bounded number of rows is copied, so a page may have fewer rows than were asked for.
 
+use std::collections::BTreeSet;
+
 use prost::Message;
 use tercet_proto::limits;
 use tercet_proto::reason::Reason;
@@ -194,8 +196,10 @@ pub async fn get_session<W: Forward>(
 fn unsettled_currencies(record: &SessionRecord, settlements: &[v1::SessionSettlement]) -> Vec<String> {
     let moved =
         record.positions.iter().filter(|row| !row.participant.is_empty() && row.totals != Default::default());
-    let moved = moved.map(|row| String::from_utf8_lossy(&row.currency).into_owned());
-    let mut codes: std::collections::BTreeSet<String> =
+    let mut currencies = BTreeSet::new();
+    currencies.extend(moved.map(|row| row.currency));
+    let moved = currencies.iter().map(|code| String::from_utf8_lossy(code).into_owned());
+    let mut codes: BTreeSet<String> =
         moved.chain(settlements.iter().map(|one| one.currency.clone())).collect();
     codes.retain(|code| {
         !settlements.iter().any(|one| one.currency == *code && one.stage() == v1::settlement::Stage::Final)
@@ -237,9 +241,7 @@ pub async fn list_sessions<W: Forward>(
                 break;
             }
             last = number;
-            let Some(record) =
-                ledger.session(journal.name(), number)?.filter(|record| record.session.is_closed)
-            else {
+            let Some(record) = ledger.closed_session(journal.name(), number)? else {
                 continue;
             };
             positions += record.positions.len();
@@ -269,11 +271,10 @@ fn position(row: &PositionRow) -> v1::Position {
     }
 }
 
-/// How many rows a cursor has passed. Its own row may be missing: a node that lags answers with an earlier state of the open session.
-fn passed(rows: &[PositionRow], cursor: &str) -> usize {
+/// The participant and the currency of a cursor. Their row may be missing: a node that lags answers with an earlier state of the open session.
+fn last_row(cursor: &str) -> (&str, &[u8]) {
     let mut parts = cursor.split('\0').skip(1);
-    let (participant, currency) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    rows.partition_point(|row| (&*row.participant, &row.currency[..]) <= (participant, currency.as_bytes()))
+    (parts.next().unwrap_or_default(), parts.next().unwrap_or_default().as_bytes())
 }
 
 /// GetPositions.
@@ -298,7 +299,8 @@ pub async fn get_positions<W: Forward>(
             let why = format!("it is of session {number}, and not of {}", asked.session);
             return Err(Refusal::new(Reason::PageTokenInvalid, "page_token", why));
         }
-        let record = known_session(journal, ("session", number), ledger.session(journal.name(), number)?)?;
+        let found = ledger.session_page(journal, number, after.as_deref().map(last_row), size + 1)?;
+        let record = known_session(journal, ("session", number), found)?;
         let cursor = |row: &PositionRow| {
             format!(
                 "{}\0{}\0{}",
@@ -307,8 +309,7 @@ pub async fn get_positions<W: Forward>(
                 String::from_utf8_lossy(&row.currency)
             )
         };
-        let passed = after.as_deref().map_or(0, |after| passed(&record.positions, after));
-        let mut positions = record.positions.iter().skip(passed);
+        let mut positions = record.positions.iter();
         let page: Vec<&PositionRow> = positions.by_ref().take(size).collect();
         let next = page.last().filter(|_| positions.next().is_some());
         let next = next.map(|row| Pages::of_positions(&asked).token(&cursor(row)));
@@ -323,34 +324,4 @@ pub async fn get_positions<W: Forward>(
     };
     let bytes = (size + 1) * ROW_BYTES;
     read_state((replica, way, asker), request, (&request.journal, request.consistency, bytes), show).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ledger::Totals;
-
-    /// Regression: a page began with the first row again if the node that gave it did not have the last row of the page before. A client
-    /// that added up the pages counted participants twice.
-    #[test]
-    fn a_page_goes_on_behind_a_row_that_is_missing() {
-        let row = |participant: &str, currency: &[u8; 3]| PositionRow {
-            participant: participant.into(),
-            currency: *currency,
-            totals: Totals::default(),
-        };
-        let rows = [row("", b"CNY"), row("BANK1", b"CNY"), row("BANK1", b"JPY"), row("BANK3", b"CNY")];
-        let cases = [
-            ("2\0\0CNY", 1),
-            ("2\0\0EUR", 1),
-            ("2\0BANK1\0CNY", 2),
-            ("2\0BANK1\0EUR", 2),
-            ("2\0BANK2\0CNY", 3),
-            ("2\0BANK3\0CNY", 4),
-            ("2\0BANK4\0CNY", 4),
-        ];
-        for (cursor, expected) in cases {
-            assert_eq!(passed(&rows, cursor), expected, "{cursor:?}");
-        }
-    }
 }

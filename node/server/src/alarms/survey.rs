@@ -201,9 +201,15 @@ impl Reader<'_> {
     fn read_sessions(&self, known: &mut Known, open: u32) -> Result<(), LedgerError> {
         let numbers = known.open.clone().into_iter().chain(known.read_through + 1..=open.saturating_add(1));
         for number in numbers.take_while(|_| self.goes_on()) {
-            let Some(record) = self.group.state().ledger().session(self.name, number)? else { break };
+            if self.group.state().ledger().session_header(self.name, number)?.is_none() {
+                break;
+            }
             known.read_through = known.read_through.max(number);
             known.open.retain(|open| *open != number);
+            let Some(record) = self.group.state().ledger().closed_session(self.name, number)? else {
+                known.open.push(number);
+                continue;
+            };
             let owed = record
                 .positions
                 .iter()
@@ -212,9 +218,7 @@ impl Reader<'_> {
             currencies.sort_unstable();
             currencies.dedup();
             currencies.shrink_to_fit();
-            if !record.session.is_closed {
-                known.open.push(number);
-            } else if !currencies.is_empty() {
+            if !currencies.is_empty() {
                 known.owing.insert(number, Owing { session: record.session, currencies, ended_us: None });
             }
         }

@@ -11,8 +11,11 @@
 //! ```text
 //! key (behind the journal)   value
 //! B                          the header: balances, swept balances, single rows left, chunks of the base and of the current log, each u32;
-//!                            the current log u8. Older programs take it for a damaged balance, and so never see a journal without balances.
-//! b  0 or 1, chunk u32       totals, each: the balance's number u32, then debits and credits, each as a length u8 and that many bytes
+//!                            the current log u8; if the opening balances are known, their date u32 and the log index of their last change u64.
+//!                            Older programs take it for a damaged balance, and so never see a journal without balances.
+//! b  0 or 1, chunk u32       totals, each: the balance's number u32, then debits and credits, each as a length u8 and that many bytes.
+//!                            If the opening balances are known, the chunk begins with u32::MAX and their date u32, and each balance has a
+//!                            third sum: what that date has added to it, in zigzag form. It counts only if the header has the same date.
 //! b  2, page u32             the names of 256 balances, each: length u8, account, 0, currency
 //! ```
 
@@ -22,6 +25,7 @@ use tercet_proto::canonical::{CanonicalError, Reader};
 use tercet_storage::mutants::Mutant;
 
 use super::super::store::{self, IndexFault, LedgerError, TAG_BALANCE, TAG_BALANCE_LOG};
+use super::openings::{OpeningsVersion, SinceCutoff};
 use super::order::Order;
 use super::terms::{Terms, Totals};
 use super::{Balances, number_of};
@@ -33,6 +37,8 @@ const NAMES_PER_PAGE: u32 = 256;
 const PORTION: usize = 1_024;
 /// Maximum number of checkpoints in a sweep, however little changes. It bounds the number of small chunks.
 const SWEEP_CHECKPOINTS: u32 = 64;
+/// Begins a chunk that also has the sums of a business date. No balance has this number.
+const DATED: [u8; 4] = [u8::MAX; 4];
 
 const CORRUPT: LedgerError = LedgerError::Corrupt("balance");
 const INVALID: CanonicalError = CanonicalError::Invalid { what: "balance" };
@@ -48,6 +54,7 @@ pub(in crate::ledger) struct BalanceLog {
     base_chunks: u32,
     current_chunks: u32,
     current: u8,
+    openings: Option<OpeningsVersion>,
     unwritten: Option<Unwritten>,
 }
 
@@ -55,6 +62,16 @@ pub(in crate::ledger) struct BalanceLog {
 struct Unwritten {
     pages: Range<u32>,
     removals: Range<u32>,
+    /// As it was when the checkpoint began.
+    since_cutoff: Option<SinceCutoff>,
+}
+
+/// One balance of a chunk.
+struct Row {
+    number: u32,
+    totals: Totals,
+    /// What the newest business date has added to it.
+    net: i128,
 }
 
 fn key_of(part: u8, number: u32) -> Vec<u8> {
@@ -67,12 +84,18 @@ impl BalanceLog {
     }
 
     /// Begins a checkpoint, and freezes the balances for it.
-    pub(in crate::ledger) fn begin(&mut self, balances: &mut Balances, may_convert: bool) {
+    pub(in crate::ledger) fn begin(
+        &mut self,
+        balances: &mut Balances,
+        since_cutoff: Option<&SinceCutoff>,
+        may_convert: bool,
+    ) {
         let count = number_of(balances.len());
         let changed = number_of(balances.dirty.len());
+        let openings = since_cutoff.filter(|_| count > 0).map(|since| since.version);
         if !self.is_used() && !may_convert {
             self.single_rows = count;
-        } else if changed > 0 || count > self.count || self.single_rows > 0 {
+        } else if changed > 0 || count > self.count || self.single_rows > 0 || openings != self.openings {
             let step = changed.max(count.div_ceil(SWEEP_CHECKPOINTS));
             let swept = if self.is_used() { count.min(self.swept.saturating_add(step)) } else { count };
             balances.count_as_changed(self.swept..swept);
@@ -85,7 +108,8 @@ impl BalanceLog {
             self.count = count;
             self.swept = swept;
             self.single_rows = removals.start;
-            self.unwritten = Some(Unwritten { pages, removals });
+            self.openings = openings;
+            self.unwritten = Some(Unwritten { pages, removals, since_cutoff: since_cutoff.cloned() });
         }
         balances.freeze();
     }
@@ -96,13 +120,13 @@ impl BalanceLog {
         balances: &mut Balances,
         write: &mut impl FnMut(u8, &[u8], Option<Vec<u8>>),
     ) -> bool {
-        let Some(Unwritten { pages, removals }) = &mut self.unwritten else { return false };
+        let Some(Unwritten { pages, removals, since_cutoff }) = &mut self.unwritten else { return false };
         if let Some(totals) = balances.take_frozen(PORTION) {
             if !totals.is_empty() {
                 write(
                     TAG_BALANCE_LOG,
                     &key_of(self.current, self.current_chunks),
-                    Some(encode_chunk(&totals)),
+                    Some(encode_chunk(&totals, since_cutoff.as_ref())),
                 );
                 self.current_chunks += 1;
             }
@@ -129,7 +153,12 @@ impl BalanceLog {
 
     fn encode_header(&self) -> Vec<u8> {
         let numbers = [self.count, self.swept, self.single_rows, self.base_chunks, self.current_chunks];
-        numbers.into_iter().flat_map(u32::to_le_bytes).chain([self.current]).collect()
+        let mut value = Vec::from_iter(numbers.into_iter().flat_map(u32::to_le_bytes).chain([self.current]));
+        if let Some(OpeningsVersion { date, changed_index }) = self.openings {
+            value.extend(date.to_le_bytes());
+            value.extend(changed_index.to_le_bytes());
+        }
+        value
     }
 
     pub(in crate::ledger) fn from_header(value: &[u8]) -> Result<Self, LedgerError> {
@@ -141,6 +170,11 @@ impl BalanceLog {
                 base_chunks: reader.u32("")?,
                 current_chunks: reader.u32("")?,
                 current: reader.u8("")?,
+                openings: if reader.is_empty() {
+                    None
+                } else {
+                    Some(OpeningsVersion { date: reader.u32("")?, changed_index: reader.u64("")? })
+                },
                 unwritten: None,
             })
         })?;
@@ -149,13 +183,15 @@ impl BalanceLog {
     }
 
     /// Completes the balances, after the header or else all single rows were loaded. `get` reads a chunk or a page by its key behind the
-    /// journal, and `terms` tells what restricts the balance with a key.
+    /// journal, and `terms` tells what restricts the balance with a key. Returns the sums of the newest date, if they are stored.
     pub(in crate::ledger) fn load(
         &mut self,
         balances: &mut Balances,
         get: &impl Fn(&[u8]) -> Result<Option<Vec<u8>>, IndexFault>,
         terms: &impl Fn(&[u8]) -> Option<Terms>,
-    ) -> Result<(), LedgerError> {
+    ) -> Result<Option<SinceCutoff>, LedgerError> {
+        let mut since_cutoff = self.openings.map(SinceCutoff::new);
+        let date = self.openings.map(|openings| openings.date);
         if self.is_used() {
             for page in 0..self.count.div_ceil(NAMES_PER_PAGE) {
                 store::read_all(&get(&key_of(NAMES, page))?.ok_or(CORRUPT)?, "balance", |reader| {
@@ -170,9 +206,15 @@ impl BalanceLog {
             let current_chunks =
                 if Mutant::NewerBalancesIgnored.is_planted() { 0 } else { self.current_chunks };
             for key in base.chain((0..current_chunks).map(|chunk| key_of(self.current, chunk))) {
-                for (number, totals) in store::read_all(&get(&key)?.ok_or(CORRUPT)?, "balance", read_chunk)? {
+                let chunk = get(&key)?.ok_or(CORRUPT)?;
+                for Row { number, totals, net } in
+                    store::read_all(&chunk, "balance", |reader| read_chunk(reader, date))?
+                {
                     *is_loaded.get_mut(number as usize).ok_or(CORRUPT)? = true;
                     balances.table.value_mut(number as usize).totals = totals;
+                    if let Some(since) = &mut since_cutoff {
+                        since.load(number as usize, net);
+                    }
                 }
             }
             if is_loaded.contains(&false) {
@@ -185,7 +227,7 @@ impl BalanceLog {
             self.single_rows = number_of(balances.len());
         }
         balances.order = Order::new(balances.table.iter().map(|(key, _)| key).zip(0..));
-        Ok(())
+        Ok(since_cutoff)
     }
 }
 
@@ -218,25 +260,45 @@ fn encode_names(balances: &Balances, numbers: Range<u32>) -> Vec<u8> {
     value
 }
 
-fn encode_chunk(totals: &[(u32, Totals)]) -> Vec<u8> {
-    let mut value = Vec::with_capacity(totals.len() * 16);
-    for (number, Totals { debits, credits }) in totals {
+fn encode_chunk(totals: &[(u32, Totals)], since_cutoff: Option<&SinceCutoff>) -> Vec<u8> {
+    let mut value = Vec::with_capacity(totals.len() * 20);
+    if let Some(since) = since_cutoff {
+        value.extend(DATED);
+        value.extend(since.version.date.to_le_bytes());
+    }
+    for &(number, Totals { debits, credits }) in totals {
         value.extend_from_slice(&number.to_le_bytes());
-        for sum in [debits, credits] {
-            let length = (u128::BITS - sum.leading_zeros()).div_ceil(u8::BITS);
-            put_short(&mut value, &sum.to_le_bytes()[..length as usize]);
+        put_sum(&mut value, debits);
+        put_sum(&mut value, credits);
+        if let Some(net) = since_cutoff.map(|since| since.net(number as usize)) {
+            put_sum(&mut value, ((net << 1) ^ (net >> 127)).cast_unsigned());
         }
     }
     value
 }
 
-/// A chunk is never empty.
-fn read_chunk(reader: &mut Reader<'_>) -> Result<Vec<(u32, Totals)>, CanonicalError> {
-    let mut totals = Vec::with_capacity(PORTION);
-    while totals.is_empty() || !reader.is_empty() {
-        totals.push((reader.u32("")?, Totals { debits: read_sum(reader)?, credits: read_sum(reader)? }));
+/// A chunk is never empty. One from before the newest date shows balances to which that date has added nothing yet.
+fn read_chunk(reader: &mut Reader<'_>, newest_date: Option<u32>) -> Result<Vec<Row>, CanonicalError> {
+    let mut rows = Vec::with_capacity(PORTION);
+    let mut date = None;
+    while rows.is_empty() || !reader.is_empty() {
+        let number = reader.array("")?;
+        if number == DATED {
+            date = Some(reader.u32("")?);
+            continue;
+        }
+        let totals = Totals { debits: read_sum(reader)?, credits: read_sum(reader)? };
+        let zigzag = if date.is_some() { read_sum(reader)? } else { 0 };
+        let net =
+            if date == newest_date { (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed() } else { 0 };
+        rows.push(Row { number: u32::from_le_bytes(number), totals, net });
     }
-    Ok(totals)
+    Ok(rows)
+}
+
+fn put_sum(value: &mut Vec<u8>, sum: u128) {
+    let length = (u128::BITS - sum.leading_zeros()).div_ceil(u8::BITS);
+    put_short(value, &sum.to_le_bytes()[..length as usize]);
 }
 
 fn read_sum(reader: &mut Reader<'_>) -> Result<u128, CanonicalError> {

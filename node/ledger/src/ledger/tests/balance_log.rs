@@ -23,7 +23,7 @@ fn is_of_balances(key: &[u8]) -> bool {
 }
 
 /// The rows of the balances, without their group and journal.
-fn rows(replica: &Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub(super) fn rows(replica: &Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
     let pairs = replica.index.pairs().into_iter().filter(|(key, _)| is_of_balances(key));
     pairs.map(|(key, value)| ([&key[4..5], &key[9..]].concat(), value)).collect()
 }

@@ -9,9 +9,10 @@ use tercet_proto::v1::{AccountRule, Cutoff, Entry, Settlement};
 
 use super::clearing_rules::{control, declare};
 use super::support::{Replica, payment, settings};
-use crate::ledger::{Command, EntryOutcome, Outcome};
+use crate::ledger::{Checkpoint, Command, EntryOutcome, Outcome};
 
-const DATES: [&str; 4] = ["2026-03-02", "2026-03-03", "2026-03-04", "2026-03-05"];
+const DATES: [&str; 7] =
+    ["2026-03-02", "2026-03-03", "2026-03-04", "2026-03-05", "2026-03-06", "2026-03-07", "2026-03-08"];
 
 fn date(day: usize) -> BusinessDate {
     BusinessDate::parse(DATES[day]).unwrap()
@@ -63,10 +64,13 @@ impl Books {
         Some(opening.balances.into_iter().map(|(_, balance)| balance).sum())
     }
 
+    fn sum_before(&self, day: usize) -> i128 {
+        self.postings.iter().filter(|(booked, _)| *booked < date(day)).map(|(_, amount)| *amount).sum()
+    }
+
     #[track_caller]
     fn assert_opening(&self, day: usize) {
-        let earlier = self.postings.iter().filter(|(booked, _)| *booked < date(day));
-        assert_eq!(self.opening(day, u64::MAX), Some(earlier.map(|(_, amount)| *amount).sum::<i128>()));
+        assert_eq!(self.opening(day, u64::MAX), Some(self.sum_before(day)));
     }
 }
 
@@ -105,7 +109,85 @@ fn an_opening_is_the_sum_of_earlier_dates_or_unknown() {
     books.replica.checkpoint();
     books.replica.restart();
     books.book(2, payment("fourth", "B", 50_000));
-    assert_eq!(books.opening(2, u64::MAX), None, "after a restore");
+    assert_eq!(books.opening(2, u64::MAX), None, "after a restore below level 5");
     books.cut(2);
     books.assert_opening(3);
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Credit,
+    Debit,
+    Late,
+    Cut,
+    /// Commits the checkpoint that has begun, and begins the next one, which is filled only after the following steps.
+    Checkpoint,
+    Restart,
+}
+
+fn commit(replica: &mut Replica, begun: Option<Checkpoint>) {
+    let Some(mut checkpoint) = begun else { return };
+    while replica.ledger.fill_checkpoint(&mut checkpoint) {}
+    replica.index.commit(checkpoint.to_writes());
+    replica.ledger.finish_checkpoint();
+}
+
+#[test]
+fn an_opening_outlasts_a_restart_after_every_short_story() {
+    const STEPS: [Step; 6] =
+        [Step::Credit, Step::Debit, Step::Late, Step::Cut, Step::Checkpoint, Step::Restart];
+    for number in 0..STEPS.len().pow(4) {
+        let story = [0, 1, 2, 3].map(|at| STEPS[number / STEPS.len().pow(at) % STEPS.len()]);
+        let mut books = Books::new();
+        books.replica.index.files().1.allow_balance_logs();
+        books.book(0, payment("first", "B", 7));
+        let mut changed = books.cut(0);
+        let mut day = 1;
+        let mut begun = None;
+        for (step, amount) in story.into_iter().zip([10, 200, 3_000, i64::MAX]) {
+            let mut entry = payment(&amount.to_string(), "B", amount);
+            match step {
+                Step::Credit => _ = books.book(day, entry),
+                Step::Debit => {
+                    entry.postings[0].account = "B".into();
+                    entry.postings[1].account = "SENDER".into();
+                    books.book(day, entry);
+                }
+                Step::Late => changed = books.book(day - 1, Entry { kind: Kind::Adjustment.into(), ..entry }),
+                Step::Cut => {
+                    changed = books.cut(day);
+                    day += 1;
+                }
+                Step::Checkpoint => {
+                    commit(&mut books.replica, begun);
+                    begun = books.replica.ledger.begin_checkpoint();
+                }
+                Step::Restart => {
+                    commit(&mut books.replica, begun.take());
+                    books.replica.restart();
+                }
+            }
+        }
+        commit(&mut books.replica, begun);
+        books.replica.restart();
+        let openings = [changed - 1, changed].map(|shown| books.opening(day, shown));
+        assert_eq!(openings, [None, Some(books.sum_before(day))], "{story:?}");
+    }
+}
+
+#[test]
+fn the_stored_sums_stay_as_they_are() {
+    let mut books = Books::new();
+    books.replica.index.files().1.allow_balance_logs();
+    books.book(0, payment("first", "B", 7));
+    let cut = books.cut(0).to_le_bytes();
+    books.book(1, payment("second", "B", 3));
+    books.replica.checkpoint();
+    let day = 20_260_303_u32.to_le_bytes();
+    let rows = super::balance_log::rows(&books.replica);
+    assert_eq!(rows[0].1[21..], [&day[..], &cut].concat());
+    assert_eq!(
+        rows[1].1,
+        [&[255; 4][..], &day, &[0, 0, 0, 0, 1, 10, 0, 1, 5], &[1, 0, 0, 0, 0, 1, 10, 1, 6]].concat()
+    );
 }

@@ -1,10 +1,11 @@
 //! The rules that unique references have from level 5 on.
 
+use tercet_proto::canonical::EntryHasher;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::link::Relation;
-use tercet_proto::v1::{AccountRule, Amendment, Entry};
+use tercet_proto::v1::{AccountRule, Amendment, Entry, Link};
 
 use super::clearing_rules::{append, control, declare, house, link, paid, send};
 use super::support::{Replica, request};
@@ -89,4 +90,37 @@ fn a_fee_from_before_its_account_was_marked_is_not_booked_again() {
 
     assert_eq!(append(&mut replica, &paid("payment", "A1", 2)), BOOKED);
     assert_eq!(append(&mut replica, &to_c(paid("its fee", "A1", 2))), BOOKED);
+}
+
+/// Neither a VOID that is taken back nor a permission to repeat lets a later request pass an open hold.
+#[test]
+fn a_payment_that_was_tried_often_is_still_paid_once() {
+    let mut replica = house();
+    let hold = |number: usize| Entry { kind: Kind::Hold.into(), ..paid(&format!("try{number}"), "A1", 1) };
+    for number in 0..20 {
+        assert_eq!(append(&mut replica, &hold(number)), BOOKED);
+        assert_eq!(link(&mut replica, Relation::Voids, &hold(number), ""), BOOKED);
+    }
+    let open = hold(20);
+    assert_eq!(append(&mut replica, &open), BOOKED);
+    let repeats_references_of = vec![replica.ledger.journal("j").unwrap().head().seq];
+    for number in 21..24 {
+        let mut repeated = request("j", vec![hold(number)]);
+        repeated.repeats_references_of.clone_from(&repeats_references_of);
+        assert_eq!(send(&mut replica, &repeated, None), BOOKED);
+        assert_eq!(link(&mut replica, Relation::Voids, &hold(number), ""), BOOKED);
+    }
+    let payment = paid("payment", "A1", 1);
+    assert_eq!(append(&mut replica, &payment), DUPLICATE);
+
+    let content_hash = EntryHasher::of(&open).unwrap().content_hash().to_vec().into();
+    let link = Some(Box::new(Link { relation: Relation::Voids.into(), key: open.key.clone(), content_hash }));
+    let void = Entry { kind: Kind::Void.into(), link, postings: Vec::new(), ..paid("void", "A1", 1) };
+    let late = Entry { business_date: "2026-03-01".into(), ..paid("late", "A1", 2) };
+    let mut instead = request("j", vec![void, payment.clone(), late]);
+    assert_eq!(send(&mut replica, &instead, Some(&open)), Some(Reason::BusinessDateClosed));
+    assert_eq!(append(&mut replica, &payment), DUPLICATE);
+    instead.entries.pop();
+    assert_eq!(send(&mut replica, &instead, Some(&open)), BOOKED);
+    assert_eq!(append(&mut replica, &paid("again", "A1", 1)), DUPLICATE);
 }
