@@ -73,7 +73,10 @@ pub(crate) fn open(group: &Group, journal: &str, mark: Mark, wanted: u64) -> Res
         return Ok(Opened::Whole(mark, bytes));
     }
     let entries = IndexedEntries::new(&mark, bytes, journal).map_err(internal)?;
-    Ok(Opened::Indexed(group.recent.insert(&mark, entries)))
+    let seqs = mark.first_seq..=mark.last_seq();
+    let has_open_holds =
+        group.state().ledger().journal(journal).is_some_and(|journal| journal.has_holds_among(seqs));
+    Ok(Opened::Indexed(group.recent.insert(&mark, entries, has_open_holds)))
 }
 
 /// The chain hash after the entry `seq`, which is not 0.
