@@ -2,12 +2,15 @@
 //!
 //! The bounds lie above every limit of the interface, so a request that is only somewhat too large gets the exact refusal of its call.
 //!
-//! Invariants: counting allocates nothing that grows with the request; it reports no malformed bytes, which is left to the decoder.
+//! Invariants: counting allocates nothing that grows with the request; the decoder reads no element that was not counted.
+//! It stops where the request's own fields are malformed, but follows an inner field beyond the end of its parent. So that is refused here.
 
 use std::any::TypeId;
 use std::sync::LazyLock;
 
+use bytes::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost::{DecodeError, Message};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
 use crate::reason::Reason;
@@ -35,7 +38,7 @@ struct Request {
     fields: Vec<Field>,
 }
 
-/// The requests of clients that have repeated fields.
+/// The requests that have repeated fields.
 static REQUESTS: LazyLock<Vec<Request>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(FILE_DESCRIPTOR_SET).unwrap_or_default();
     let request = |id, name| Request {
@@ -60,7 +63,11 @@ static REQUESTS: LazyLock<Vec<Request>> = LazyLock::new(|| {
         RecordSalvageRequest,
         SetPolicyRequest,
         TakeoverRequest,
-        UseApprovalRequest
+        UseApprovalRequest,
+        FetchRecordsRequest,
+        HelloRequest,
+        PeerAppendRequest,
+        PeerBundle
     )
 });
 
@@ -75,12 +82,21 @@ fn fields_of(message: &MessageDescriptor) -> Vec<Field> {
     fields.filter(|field| field.is_repeated || !field.inner.is_empty()).collect()
 }
 
-/// Checks the encoded message of a type. Only requests of clients are limited.
+/// Checks the encoded message of a type. Only requests are limited.
 ///
 /// # Errors
-/// REQUEST_TOO_LARGE.
+/// REQUEST_TOO_LARGE, REQUEST_MALFORMED.
 pub fn check<T: 'static>(message: &[u8]) -> Result<(), Refusal> {
     check_as(&|request| request.id == TypeId::of::<T>(), message)
+}
+
+/// Checks and decodes a request that has not passed through the codec.
+///
+/// # Errors
+/// REQUEST_TOO_LARGE, REQUEST_MALFORMED.
+pub fn decode<T: Message + Default + 'static>(message: Bytes) -> Result<T, Refusal> {
+    check::<T>(&message)?;
+    T::decode(message).map_err(|error| Refusal::new(Reason::RequestMalformed, "", error.to_string()))
 }
 
 /// Like [`check`], for the type with this full name.
@@ -97,10 +113,12 @@ fn check_as(is_meant: &dyn Fn(&Request) -> bool, mut message: &[u8]) -> Result<(
     };
     let mut lengths = vec![0; fields.len()];
     let mut total = 0;
-    while let Some((at, frame)) = next_of(fields, &mut message) {
+    while let Ok(Some((at, frame))) = next_of(fields, &mut message) {
         let field = &fields[at];
         lengths[at] += field.elements_in(frame);
-        total += field.all_elements_in(frame);
+        total += field
+            .all_elements_in(frame)
+            .map_err(|error| Refusal::new(Reason::RequestMalformed, &field.name, error.to_string()))?;
         let why = match (lengths[at] > LIST_MAX, total > TOTAL_MAX) {
             (true, _) => format!("it has more than {LIST_MAX} elements, which no call takes"),
             (_, true) => format!("the lists of the request have more than {TOTAL_MAX} elements together"),
@@ -111,21 +129,21 @@ fn check_as(is_meant: &dyn Fn(&Request) -> bool, mut message: &[u8]) -> Result<(
     Ok(())
 }
 
-/// Reads on to the next of these fields, and returns its position among them and its content. None: the message ends, or is malformed.
-fn next_of<'m>(fields: &[Field], message: &mut &'m [u8]) -> Option<(usize, &'m [u8])> {
+/// Reads on to the next of these fields, and returns its position among them and its content. None: the message ends.
+fn next_of<'m>(fields: &[Field], message: &mut &'m [u8]) -> Result<Option<(usize, &'m [u8])>, DecodeError> {
     while !message.is_empty() {
-        let (number, wire_type) = decode_key(message).ok()?;
+        let (number, wire_type) = decode_key(message)?;
         let before = *message;
-        skip_field(wire_type, number, message, DecodeContext::default()).ok()?;
+        skip_field(wire_type, number, message, DecodeContext::default())?;
         if let Some(at) = fields.iter().position(|field| field.number == number) {
             let mut frame = &before[..before.len() - message.len()];
             if wire_type == WireType::LengthDelimited {
-                decode_varint(&mut frame).ok()?;
+                decode_varint(&mut frame)?;
             }
-            return Some((at, frame));
+            return Ok(Some((at, frame)));
         }
     }
-    None
+    Ok(None)
 }
 
 impl Field {
@@ -139,20 +157,19 @@ impl Field {
     }
 
     /// With those of the fields inside it.
-    fn all_elements_in(&self, mut frame: &[u8]) -> usize {
+    fn all_elements_in(&self, mut frame: &[u8]) -> Result<usize, DecodeError> {
         let mut count = self.elements_in(frame);
         while !self.inner.is_empty()
-            && let Some((at, inner)) = next_of(&self.inner, &mut frame)
+            && let Some((at, inner)) = next_of(&self.inner, &mut frame)?
         {
-            count += self.inner[at].all_elements_in(inner);
+            count += self.inner[at].all_elements_in(inner)?;
         }
-        count
+        Ok(count)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
     use prost::encoding::bytes;
 
     use super::*;
@@ -180,7 +197,7 @@ mod tests {
     #[test]
     fn every_repeated_field_of_every_call_is_counted() {
         let pool = DescriptorPool::decode(FILE_DESCRIPTOR_SET).unwrap();
-        for service in pool.services().filter(|service| service.name() != "Peer") {
+        for service in pool.services() {
             for request in service.methods().map(|method| method.input()) {
                 for flood in floods(&request) {
                     assert!(

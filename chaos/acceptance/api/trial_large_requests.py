@@ -28,6 +28,10 @@ def floods(node):
     flood = empty_elements(client, "AppendRequest", "entries", 2_000_000)
     refused, booked = client.call("AppendStream", iter([flood, client.entries("j", ["after-the-flood"])]))
     assert (refused.refused.reason, len(booked.appended.receipts)) == ("REQUEST_TOO_LARGE", 1)
+    # An entry of five bytes, whose account rule claims the 4 MiB of empty limits behind it.
+    with pytest.raises(Refused) as refused:
+        client.call("Append", b"\x12\x05\x52\x80\x80\x80\x02" + b"\x32\x00" * (2 << 20))
+    assert refused.value.reason == "REQUEST_MALFORMED"
     assert peak_bytes(node) - before < 100 << 20
 
 
@@ -36,6 +40,7 @@ def single_entries(node):
     # The second batch repeats a part of the first, so its entries and their places in the request differ.
     append(node, "j", *holds[100:300])
     receipts = append(node, "j", *holds)
+    assert not eventually(partial(node.client.ask, "ListHolds", journal="j", account="A" * 65)).holds
     for number in (599, 0, 99, 100, 299, 300, 599):
         hold, receipt = holds[number], receipts[number]
         found = eventually(partial(node.client.ask, "GetEntry", journal="j", key=hold["key"]))

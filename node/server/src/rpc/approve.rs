@@ -217,7 +217,8 @@ pub(super) fn ensure_pledge(node: &Node, chosen: &Record) -> Result<(), Refusal>
     if node.identity.epoch().has_judged(chosen) {
         return Ok(());
     }
-    let confirmed = v1::TakeoverRequest::decode(chosen.confirmed_by.as_slice()).unwrap_or_default();
+    let confirmed: v1::TakeoverRequest =
+        tercet_proto::census::decode(chosen.confirmed_by.clone().into()).unwrap_or_default();
     let confirmed = v1::TakeoverRequest { resume: false, ..confirmed };
     ensure_takeover(node, &confirmed, None).map_err(|refusal| {
         let hash = hex(&chosen.plan_hash());

@@ -103,7 +103,8 @@ impl Gathering {
         }
         let piece = Piece { bytes: message.piece, from: message.piece_from, of: message.piece_of };
         let Some(whole) = self.add(&piece)? else { return Ok(None) };
-        let request = v1::PeerAppendRequest::decode(whole).map_err(|error| error.to_string())?;
+        let request: v1::PeerAppendRequest =
+            tercet_proto::census::decode(whole).map_err(|error| error.to_string())?;
         if request.piece_of > 0 { Err("a piece made of pieces".into()) } else { Ok(Some(request)) }
     }
 }

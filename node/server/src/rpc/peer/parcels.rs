@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::Stream;
 use prost::Message;
-use tercet_proto::v1;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::peer_forward_response::Result as Said;
+use tercet_proto::{census, v1};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Status, Streaming};
 
@@ -87,13 +88,9 @@ enum Whole {
 }
 
 impl Whole {
-    fn decode(bytes: Bytes) -> Result<Self, prost::DecodeError> {
-        let bundle = v1::PeerBundle::decode(bytes.clone())?;
-        if bundle.term == 0 {
-            v1::AppendRequest::decode(bytes).map(Self::Append)
-        } else {
-            Ok(Self::Bundle(bundle))
-        }
+    fn decode(bytes: Bytes) -> Result<Self, Refusal> {
+        let bundle: v1::PeerBundle = census::decode(bytes.clone())?;
+        if bundle.term == 0 { census::decode(bytes).map(Self::Append) } else { Ok(Self::Bundle(bundle)) }
     }
 }
 
@@ -145,7 +142,7 @@ impl Forwarded {
             }
             _ => None,
         };
-        let result = match whole.and_then(|whole| whole.map(Whole::decode).transpose().map_err(internal)) {
+        let result = match whole.and_then(|whole| whole.map(Whole::decode).transpose().map_err(refuse)) {
             Ok(None) => Said::Received(true),
             Ok(Some(Whole::Bundle(bundle))) => {
                 self.pieces = None;
