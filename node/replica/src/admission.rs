@@ -3,6 +3,8 @@
 //! Invariants: a request beyond the limit is refused at once (RESOURCE_EXHAUSTED, OVERLOADED) and none of it is kept, so an
 //! overloaded node stays fast; large requests leave some room for small ones.
 
+mod hints;
+
 use std::sync::Arc;
 
 use tercet_proto::limits::MAX_REQUEST_BYTES;
@@ -22,6 +24,7 @@ pub struct Admission {
     bytes: Arc<Semaphore>,
     geo_requests: Arc<Semaphore>,
     geo_bytes: Arc<Semaphore>,
+    pub(crate) hints: hints::HintBudget,
 }
 
 /// Held while a request is in work.
@@ -41,6 +44,7 @@ impl Admission {
             bytes: Arc::new(Semaphore::new(permits(bytes))),
             geo_requests: Arc::new(Semaphore::new(permits(requests.div_ceil(2)))),
             geo_bytes: Arc::new(Semaphore::new(permits((bytes / 2).max(MAX_REQUEST_BYTES as u64)))),
+            hints: hints::HintBudget::default(),
         }
     }
 

@@ -9,6 +9,7 @@ use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::settlement::Stage;
+use tokio::time::Instant;
 
 use crate::blocking::wait_for;
 use crate::ledger::UnknownName;
@@ -102,6 +103,7 @@ impl Review<'_> {
             let unknown = UnknownName::find(journal, condition)?;
             let mut refusal = unknown.refusal(at);
             if may_read(self.replica, self.author, &self.request.journal)
+                && self.replica.admission.hints.take(Instant::now())
                 && let Some(likely) = unknown.likely(journal)
             {
                 refusal.message = format!("{}; is {} meant?", refusal.message, quote(&likely));
