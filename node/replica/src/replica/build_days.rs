@@ -10,7 +10,7 @@ use std::time::Duration;
 use tercet_proto::canonical::{BusinessDate, CreationRecord, DayRecord, DayRow};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Replica;
 use super::cursor::{Cursor, chain_hash, internal};
@@ -30,13 +30,18 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(replica: Arc<Replica>) {
     let mut seals_seen = BTreeMap::new();
+    let mut next_look = Instant::now();
     loop {
-        for group in replica.groups.running() {
-            look_after(&replica, &group, seals_seen.entry(group.id()).or_default());
+        // A look visits all journals, so one for each seal would be quadratic in their number.
+        if next_look <= Instant::now() {
+            for group in replica.groups.running() {
+                look_after(&replica, &group, seals_seen.entry(group.id()).or_default());
+            }
+            next_look = Instant::now() + LOOK_INTERVAL;
         }
         let wanted = replica.days.wanted();
         if wanted.is_empty() {
-            drop(timeout(LOOK_INTERVAL, replica.days.has_work.notified()).await);
+            drop(timeout_at(next_look, replica.days.has_work.notified()).await);
         }
         // Journals take turns, date by date.
         for (journal, (group, through)) in wanted {
