@@ -47,7 +47,7 @@ pub(super) async fn plan(
             settle::outline(Context { journals: &local, host: &local }, &request).await
         }
     };
-    let plan = off_the_workers(planning.boxed()).await?;
+    let plan = off_the_workers(&PLANS, planning.boxed()).await?;
     let held = asker.room(plan.encoded_len()).await?;
     Ok((plan, held))
 }
@@ -56,9 +56,10 @@ pub(super) async fn plan(
 ///
 /// `Asker::work` would hold the turn that those reads need, and `block_in_place` does not exist on a runtime with one thread.
 async fn off_the_workers<T: Send + 'static>(
+    turns: &'static Semaphore,
     planning: BoxFuture<'static, Result<T, Failure>>,
 ) -> Result<T, Refusal> {
-    let turn = PLANS.acquire().await;
+    let turn = turns.acquire().await;
     let (mut answer, answered) = oneshot::channel();
     tokio::task::spawn_blocking(move || {
         let _turn = turn;
@@ -224,7 +225,7 @@ mod tests {
             begin.send(()).unwrap();
             Ok(released.recv_timeout(Duration::from_secs(30)))
         };
-        assert_eq!(off_the_workers(planning.boxed()).await, Ok(Ok(())));
+        assert_eq!(off_the_workers(&PLANS, planning.boxed()).await, Ok(Ok(())));
     }
 
     #[tokio::test]
@@ -237,7 +238,7 @@ mod tests {
             future::pending::<Result<(), Failure>>().await
         };
         tokio::select! {
-            _ = off_the_workers(planning.boxed()) => unreachable!(),
+            _ = off_the_workers(&PLANS, planning.boxed()) => unreachable!(),
             _ = begun => {}
         }
         assert!(ended.await.is_err());

@@ -13,7 +13,7 @@ use tercet_ledger::doubts::Finding;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{Local, off_the_workers};
@@ -23,6 +23,9 @@ use crate::requests::asker::Asker;
 
 /// How long one attempt waits for the result, and how long a result waits for the next attempt.
 const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Assessments have turns of their own, so that readers' plans cannot hold up a settlement.
+static ASSESSMENTS: Semaphore = Semaphore::const_new(2);
 
 type Assessed = Result<Vec<Finding>, Refusal>;
 
@@ -84,7 +87,7 @@ impl Assessor {
                 let context = Context { journals: &local, host: &local };
                 settle::assess_prepared(context, &assessed.journal, &assessed.entries).await
             };
-            job.result.send_replace(Some(off_the_workers(assessing.boxed()).await));
+            job.result.send_replace(Some(off_the_workers(&ASSESSMENTS, assessing.boxed()).await));
         }
         sleep(PATIENCE).await;
         self.forget(&job);
