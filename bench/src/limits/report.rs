@@ -147,7 +147,10 @@ impl fmt::Display for Report {
                 write!(f, "\n{name}: run up to {} of {limit}; --{name} raises that", sizes[1])?;
             }
         }
-        Ok(())
+        write!(
+            f,
+            "\ntargets: at most {MAX_GROWTH} times the first figure, which counts as at least {NOISE_MS} ms or {NOISE_MIB} MiB; payments under {SLOW_PAYMENT_MS} ms; no change of leader"
+        )
     }
 }
 
