@@ -79,6 +79,8 @@ def paying(j, node):
     assert j.balances() == {"BANK-A": -1251_00, "BANK-B": 1251_00}
     j("reverse --key k1")
     assert "is not paid again" in j(pay).stderr and j.balances() == {"BANK-A": -50, "BANK-B": 50}
+    warnings = j("account declare bank-a --currency CNY --cap 10").stderr
+    assert '"BANK-A" exists, too' in warnings and "needs --role position" in warnings, warnings
 
 
 def slips(j):
@@ -93,6 +95,7 @@ def slips(j):
     assert j.balances() == {"AB": -1251, "CD": 1250, "cd": 1}
     j(f"day cut --closing {DAY} --next {NEXT_DAY}")
     assert "done before" in j("pay AB CD 1250 JPY --key k1").stdout
+    assert "cannot be scheduled" in j("pay AB CD 1 JPY --key ahead --business-date 2062-01-05").stderr
     assert 'no account "ab" in free; "AB" exists' in j("balance ab").stderr
     assert "code is CNY" in j("statement AB --currency RMB", 3).stderr
 

@@ -33,7 +33,7 @@ Examples:
   tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --key-file /etc/tercet/city.key
   tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --offload s3://north/tercet --offload /mnt/south --offload-key-file /etc/tercet/backup.key
 
-With a key, a new data directory is encrypted, and any one of the keys opens it later. That needs level 2.
+With a key, a new data directory is encrypted, and any one of the keys opens it later.
 
 With --offload, an old unit of the archive is read back from every backup that is named, and then only its head stays on the node. Its
 entries are fetched when they are needed. With --offload, --key-file opens the backups, too, and a plain directory stays plain.

@@ -93,7 +93,7 @@ pub(crate) struct StatementArgs {
     /// Puts a head.001 before the camt.053
     #[arg(long)]
     envelope: bool,
-    /// Fetches so many lines a call, so that a broken connection repeats only one page. The output is the same. Needs level 4
+    /// Fetches so many lines a call, so that a broken connection repeats only one page. The output is the same
     #[arg(long, value_name = "LINES", value_parser = clap::value_parser!(u32).range(1..))]
     page_size: Option<u32>,
     /// Writes to this file instead of standard output

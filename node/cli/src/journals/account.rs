@@ -13,6 +13,7 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
 use tercet_proto::reason::Reason;
+use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
@@ -29,6 +30,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::once::{self, append, is_key_used};
 use crate::common::output::{printable, warn, warn_if_odd};
+use crate::journals::likely;
 use tercet_clearing::records::{Tie, fee_marking};
 use tercet_ledger::level::PAYMENT_RULES;
 use tercet_replica::data_dir::hex;
@@ -55,7 +57,7 @@ Examples:
 
 This declares an empty account, whose name begins with delegate:NAME. Closing that withdraws the permission.")]
     Delegate(TieArgs),
-    /// Lets only clearing operators post to an account, such as a fund, collateral or the SETTLEMENT account. Needs level 4
+    /// Lets only clearing operators post to an account, such as a fund, collateral or the SETTLEMENT account
     #[command(after_help = "\
 Examples:
   tercet account reserve fund --journal interbank
@@ -138,7 +140,7 @@ pub(crate) struct DeclareArgs {
     /// It is an account whose balance is usually a debit
     #[arg(long)]
     debit: bool,
-    /// It collects fees, so a credit to it never makes its participant a payee; never changes. Needs level 5
+    /// It collects fees, so a credit to it never makes its participant a payee; never changes
     #[arg(long)]
     fees: bool,
     #[command(flatten)]
@@ -272,7 +274,9 @@ async fn declare(args: DeclareArgs) -> Result<(), Failure> {
     if fees && role.is_none() && participant.is_none() && !debit && limits.is_none() {
         client.account(&which.journal, &which.account).await?;
     } else {
-        let lacks_role = role.is_none() && participant.is_some();
+        let has_cap =
+            limits.as_ref().is_some_and(Limits::has_cap) && journal.days() == v1::DaysRule::Sessions;
+        let lacks_role = role.is_none() && (participant.is_some() || has_cap);
         warn_if_odd(participant.as_deref().unwrap_or_default());
         let role = match role.unwrap_or(RoleArg::Internal) {
             RoleArg::Position => Role::Position,
@@ -288,6 +292,12 @@ async fn declare(args: DeclareArgs) -> Result<(), Failure> {
         };
         receipt = Some(change((&client, &journal), &which, rule, limits).await?);
         warn_of_default_floors(&client, &journal, &which).await;
+        if let Ok(Some(other)) = likely::respelt(&client, &which.journal, &which.account).await {
+            warn(&format!(
+                "{} exists, too; it is another account, and this declaration does not apply to it",
+                quote(&other)
+            ));
+        }
         if lacks_role {
             warn(&format!(
                 "without --role, {} is an INTERNAL account for ever, and does not count for its participant's position; \

@@ -86,7 +86,7 @@ Examples:
   tercet journal amend --journal interbank --hold-timeout 30s
   tercet journal amend --journal interbank --production --dry-run
 
-Only the time-out can be changed again. Currencies and session caps need level 2, --production level 5, and the other rules level 4.
+Only the time-out can be changed again.
 At level 5, --unique-references includes further rules. A journal that has had it since level 4 needs it once more.
 A journal has at most 16 currencies. If all is so already, nothing is appended.")]
 pub(crate) struct AmendArgs {

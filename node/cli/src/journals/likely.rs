@@ -34,13 +34,28 @@ pub(super) async fn hint(client: &Client, journal: &str, typed: &str, except: Op
     nearest(typed, known).map(|name| format!("; {} exists", quote(name))).unwrap_or_default()
 }
 
-/// Accounts to compare a name with. The same name in another case is found in a journal of any size.
-async fn candidates(client: &Client, journal: &str, typed: &str) -> Result<Vec<String>, ClientError> {
+/// An account that has this name in another case, or without its outer blanks.
+///
+/// # Errors
+/// What the cluster refused, or why it cannot be reached.
+pub(super) async fn respelt(
+    client: &Client,
+    journal: &str,
+    typed: &str,
+) -> Result<Option<String>, ClientError> {
     let trimmed = typed.trim();
     for other in [trimmed.to_owned(), trimmed.to_uppercase(), trimmed.to_lowercase()] {
         if other != typed && !other.is_empty() && exists(client, journal, &other).await? {
-            return Ok(vec![other]);
+            return Ok(Some(other));
         }
+    }
+    Ok(None)
+}
+
+/// Accounts to compare a name with. The same name in another case is found in a journal of any size.
+async fn candidates(client: &Client, journal: &str, typed: &str) -> Result<Vec<String>, ClientError> {
+    if let Some(other) = respelt(client, journal, typed).await? {
+        return Ok(vec![other]);
     }
     let journal = journal.to_owned();
     let request = v1::GetBalancesRequest {

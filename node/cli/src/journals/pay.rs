@@ -86,12 +86,20 @@ pub(crate) async fn pay(args: PayArgs) -> Result<(), Failure> {
     for account in new_accounts {
         warn(&format!("this payment has opened the account {account}"));
     }
+    let is_ahead = receipt.accounting_date.is_empty() && booked.business_date > journal.business_date;
+    if is_ahead {
+        warn(&format!(
+            "{} is after the journal's business date {}, but the money has moved: a payment cannot be scheduled",
+            booked.business_date, journal.business_date
+        ));
+    }
     let date =
         if receipt.accounting_date.is_empty() { &booked.business_date } else { &receipt.accounting_date };
     let what = printable(&format!(
-        "{}: {} is booked on {date} by seq {} of {}",
+        "{}: {} is booked {} {date} by seq {} of {}",
         args.key,
         describe(&booked, &journal),
+        if is_ahead { "with the date" } else { "on" },
         receipt.seq,
         journal.name
     ));

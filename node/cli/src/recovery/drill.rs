@@ -203,6 +203,7 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
         Some(_) => record_external(&client, &report, &json, begun).await?,
     };
     shown?;
+    print(&format!("{}: the page for an auditor", out.join("report.html").display()))?;
     print(&format!("{}: {recorded}", out.join("report.json").display()))?;
     ensure_fit(&drill, &checks)?;
     if report.passed() {

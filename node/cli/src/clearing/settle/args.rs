@@ -65,10 +65,10 @@ impl SessionArgs {
 /// What the operator says of records that may be forged.
 #[derive(Debug, Args)]
 pub(super) struct DecisionArgs {
-    /// Trusts the cover, repayment or reversal with this seq, whoever has appended it. From level 4 on, this is recorded
+    /// Trusts the cover, repayment or reversal with this seq, whoever has appended it. The journal records this
     #[arg(long, value_name = "SEQ", value_delimiter = ',')]
     accept_record: Vec<u64>,
-    /// Ignores it. From level 4 on, this is recorded
+    /// Ignores it. The journal records this
     #[arg(long, value_name = "SEQ", value_delimiter = ',')]
     reject_record: Vec<u64>,
 }

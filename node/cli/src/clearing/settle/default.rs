@@ -72,7 +72,7 @@ pub(crate) struct RepayArgs {
     /// The name of that payment at the central bank: at most 35 characters
     #[arg(long, value_name = "TEXT", value_parser = parse_reference)]
     reference: String,
-    /// The repayment with this reference had a wrong amount or bank: instructs the difference. Needs level 4
+    /// The repayment with this reference had a wrong amount or bank: instructs the difference
     #[arg(long)]
     correct: bool,
 }

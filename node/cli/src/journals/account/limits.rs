@@ -34,6 +34,10 @@ impl Limits {
         self.cap.is_none() && self.floor.is_none() && self.ceiling.is_none()
     }
 
+    pub(super) const fn has_cap(&self) -> bool {
+        self.cap.is_some()
+    }
+
     /// The limits in minor units. Warns of a positive floor, which is usually a debit cap without its minus.
     pub(super) fn read(&self, journal: &v1::Journal) -> Result<v1::Limit, Failure> {
         let limit = self.parse(journal)?;

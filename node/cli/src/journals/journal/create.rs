@@ -35,7 +35,7 @@ pub(crate) struct CreateArgs {
     /// The first business date
     #[arg(long, value_name = "YYYY-MM-DD")]
     business_date: String,
-    /// Turns on every protection, for good: declared accounts, sessions, session caps, unique references and more. Needs level 5
+    /// Turns on every protection, for good: declared accounts, sessions, session caps, unique references and more
     #[arg(long)]
     production: bool,
     /// Refuses postings to accounts that `tercet account declare` has not declared
@@ -47,10 +47,10 @@ pub(crate) struct CreateArgs {
     /// Books payments that come after the cut-off of their date in the next one, instead of refusing them
     #[arg(long, requires = "with_sessions")]
     roll_late: bool,
-    /// Refuses keys, accounts and participants with outer or special blanks or hidden characters, or not in NFC. Needs level 2
+    /// Refuses keys, accounts and participants with outer or special blanks or hidden characters, or not in NFC
     #[arg(long)]
     plain_names: bool,
-    /// Refuses a second payment of a bank with the same UETR, a second return with the same id, and postings to aliases. Needs level 4
+    /// Refuses a second payment of a bank with the same UETR, a second return with the same id, and postings to aliases
     #[arg(long)]
     unique_references: bool,
     /// Prints the journal as one line of JSON

@@ -22,7 +22,7 @@ Examples:
 
 A cut is a record that ends its group's unit. Every node then writes that unit and purges its records from the log, usually within
 seconds; `tercet archive show` says how far each is. Leaders cut by themselves, so this is never required. If nothing was written since the
-last cut, that cut is shown again. Refused (exit code 3) below level 2; exit code 6 if only some groups were cut.")]
+last cut, that cut is shown again. Exit code 6 if only some groups were cut.")]
 pub(crate) struct CutArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,

@@ -48,7 +48,7 @@ begins. It makes the backup's own key, and stores it wrapped under each given ke
 does. Later only `tercet keys rewrap` adds a key. Give --existing to every run but the first, so that a missing mount begins no second
 backup.
 
-From level 3 on it also takes checkpoints of the ledger's state from a node, so that a restore need not replay the whole log. Points do not wait
+It also takes checkpoints of the ledger's state from a node, so that a restore need not replay the whole log. Points do not wait
 for them.
 
 When it starts, and once an hour, it writes objects again that are missing or have a wrong size. Of old units it reads only a sample of those
