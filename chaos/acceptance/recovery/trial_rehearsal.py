@@ -10,7 +10,6 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
 from kit.ports import free_port
 from kit.runbooks import RUNBOOKS, Call, blocks, compared_by_trials, record, recorded, shows
 from kit.surroundings import ROOT, TERCET
@@ -54,7 +53,6 @@ def differences(page: str, calls: list[Call], dir: Path) -> Iterator[str]:
             yield f"=== {page} shows below\n{block.commands}--- this output\n{block.output}--- but tercet has printed\n{instead}"
 
 
-@pytest.mark.long
 def trial(dir: Path) -> None:
     calls = rehearse(dir)
     wrong = [difference for page in (REHEARSAL, *RUNBOOKS) for difference in differences(page, calls, dir)]
