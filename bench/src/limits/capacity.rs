@@ -14,8 +14,10 @@ use crate::strain::statuses;
 
 const JOURNALS_AT_ONCE: usize = 16;
 const PAYMENTS_PER_JOURNAL: usize = 10;
-/// Number of times that each journal is read. One pass over a hundred journals is too short to measure.
+/// Number of times that each journal is read in one pass.
 const READS_PER_JOURNAL: usize = 5;
+/// Fewer journals get more passes, so that both sizes are timed for equally long. A machine's speed can halve for a tenth of a second.
+const JOURNALS_OF_ALL_PASSES: usize = 1_000;
 const TAIL_CALLERS: usize = 8;
 const TAILED_PAYMENTS: usize = 200;
 /// Accounts of the case `listings`. Their balances exceed a connection's buffers, so a listing stays open until it is read.
@@ -40,12 +42,13 @@ pub(super) async fn journals(run: &Run<'_>, count: usize) -> Result<()> {
         Ok(())
     };
     run.step("list", list).await?;
-    let read = || all.iter().cycle().take(READS_PER_JOURNAL * count);
+    let passes = JOURNALS_OF_ALL_PASSES.div_ceil(count);
+    let read = || all.iter().cycle().take(passes * READS_PER_JOURNAL * count);
     let get = async |journal: &Journal| {
         let head = run.client.get_journal(&journal.name, Consistency::Linearizable).await?.head;
         check("head", head.context("no head")?.seq, journal.head.get())
     };
-    run.step("get", concurrently(read().map(get))).await?;
+    run.repeated_step("get", passes, concurrently(read().map(get))).await?;
     let status = async {
         let answers = statuses(run.bed).await?;
         ensure!(
@@ -55,11 +58,17 @@ pub(super) async fn journals(run: &Run<'_>, count: usize) -> Result<()> {
         Ok(())
     };
     run.step("status of all nodes", status).await?;
-    run.step("read back", concurrently(read().map(|journal| journal.read(payments())))).await?;
-    run.step("balances", concurrently(read().map(Journal::balances))).await?;
+    run.repeated_step("read back", passes, concurrently(read().map(|journal| journal.read(payments()))))
+        .await?;
+    run.repeated_step("balances", passes, concurrently(read().map(Journal::balances))).await?;
     let lines =
         payments().flat_map(|entry| entry.postings).filter(|posting| posting.account == bank(0)).count();
-    run.step("statement", concurrently(read().map(|journal| journal.statement(bank(0), lines)))).await?;
+    run.repeated_step(
+        "statement",
+        passes,
+        concurrently(read().map(|journal| journal.statement(bank(0), lines))),
+    )
+    .await?;
     run.step("cut the day", concurrently(all.iter().map(Journal::cut_day))).await?;
     run.step("seal", concurrently(all.iter().map(Journal::seal))).await.map(drop)
 }

@@ -52,6 +52,8 @@ pub(super) struct Step {
     pub(super) span: Range<Instant>,
     /// CPU time of all nodes.
     pub(super) cpu_ms: f64,
+    /// How often the work was done within the span.
+    pub(super) passes: f64,
 }
 
 /// The figures of one run.
@@ -86,10 +88,23 @@ impl Run<'_> {
                 .await
                 .context(name.clone())?
                 .context(name.clone())?;
-            let step = Step { name, span: begin..Instant::now(), cpu_ms: self.cpu_ms()? - cpu_before };
+            let step =
+                Step { name, span: begin..Instant::now(), cpu_ms: self.cpu_ms()? - cpu_before, passes: 1.0 };
             self.steps.borrow_mut().push(step);
             Ok(done)
         })
+    }
+
+    /// Like [`Run::step`], for `work` that makes several equal passes. The report shows their mean.
+    pub(super) async fn repeated_step<T>(
+        &self,
+        name: &str,
+        passes: usize,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<()> {
+        self.step(name, work).await?;
+        self.steps.borrow_mut().last_mut().context("no step")?.passes = passes as f64;
+        Ok(())
     }
 
     fn cpu_ms(&self) -> Result<f64> {

@@ -95,12 +95,12 @@ impl CaseReport {
                 "the runs' steps differ"
             );
             Row {
-                cpu_ms: Some(medians(&|run| run.steps[at].cpu_ms)),
+                cpu_ms: Some(medians(&|run| run.steps[at].cpu_ms / run.steps[at].passes)),
                 slowest_payment_ms: Some(worst(&|run| slowest_during(run, &run.steps[at].span))),
                 ..row(
                     &format!("{}, ms", step.name),
                     Target::Time,
-                    medians(&|run| millis(&run.steps[at].span)),
+                    medians(&|run| millis(&run.steps[at].span) / run.steps[at].passes),
                 )
             }
         });
