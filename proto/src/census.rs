@@ -108,7 +108,7 @@ fn check_as(is_meant: &dyn Fn(&Request) -> bool, mut message: &[u8]) -> Result<(
     if message.len() <= LIST_MAX {
         return Ok(());
     }
-    let Some(Request { fields, .. }) = REQUESTS.iter().find(|request| is_meant(request)) else {
+    let Some(Request { id, fields, .. }) = REQUESTS.iter().find(|request| is_meant(request)) else {
         return Ok(());
     };
     let mut lengths = vec![0; fields.len()];
@@ -124,7 +124,10 @@ fn check_as(is_meant: &dyn Fn(&Request) -> bool, mut message: &[u8]) -> Result<(
             (_, true) => format!("the lists of the request have more than {TOTAL_MAX} elements together"),
             _ => continue,
         };
-        return Err(Refusal::new(Reason::RequestTooLarge, &field.name, why));
+        // FetchRecords has this reason for any list that is too long.
+        let is_fetch = *id == TypeId::of::<v1::FetchRecordsRequest>();
+        let reason = if is_fetch { Reason::RequestMalformed } else { Reason::RequestTooLarge };
+        return Err(Refusal::new(reason, &field.name, why));
     }
     Ok(())
 }
