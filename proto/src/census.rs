@@ -82,12 +82,22 @@ fn fields_of(message: &MessageDescriptor) -> Vec<Field> {
     fields.filter(|field| field.is_repeated || !field.inner.is_empty()).collect()
 }
 
+/// How far the decoder goes.
+#[derive(Clone, Copy)]
+enum Depth {
+    OwnFields,
+    All,
+}
+
 /// Checks the encoded message of a type. Only requests are limited.
 ///
 /// # Errors
 /// REQUEST_TOO_LARGE, REQUEST_MALFORMED.
 pub fn check<T: 'static>(message: &[u8]) -> Result<(), Refusal> {
-    check_as(&|request| request.id == TypeId::of::<T>(), message)
+    let id = TypeId::of::<T>();
+    // The requests of AppendMany stay encoded. Each is checked in its turn, so that a refusal costs only that one.
+    let depth = if id == TypeId::of::<v1::AppendManyRequest>() { Depth::OwnFields } else { Depth::All };
+    check_as(&|request| request.id == id, depth, message)
 }
 
 /// Checks and decodes a request that has not passed through the codec.
@@ -101,10 +111,10 @@ pub fn decode<T: Message + Default + 'static>(message: Bytes) -> Result<T, Refus
 
 /// Like [`check`], for the type with this full name.
 pub(crate) fn check_named(name: &str, message: &[u8]) -> Result<(), Refusal> {
-    check_as(&|request| request.name == name, message)
+    check_as(&|request| request.name == name, Depth::All, message)
 }
 
-fn check_as(is_meant: &dyn Fn(&Request) -> bool, mut message: &[u8]) -> Result<(), Refusal> {
+fn check_as(is_meant: &dyn Fn(&Request) -> bool, depth: Depth, mut message: &[u8]) -> Result<(), Refusal> {
     if message.len() <= LIST_MAX {
         return Ok(());
     }
@@ -116,9 +126,12 @@ fn check_as(is_meant: &dyn Fn(&Request) -> bool, mut message: &[u8]) -> Result<(
     while let Ok(Some((at, frame))) = next_of(fields, &mut message) {
         let field = &fields[at];
         lengths[at] += field.elements_in(frame);
-        total += field
-            .all_elements_in(frame)
-            .map_err(|error| Refusal::new(Reason::RequestMalformed, &field.name, error.to_string()))?;
+        total += match depth {
+            Depth::OwnFields => field.elements_in(frame),
+            Depth::All => field
+                .all_elements_in(frame)
+                .map_err(|error| Refusal::new(Reason::RequestMalformed, &field.name, error.to_string()))?,
+        };
         let why = match (lengths[at] > LIST_MAX, total > TOTAL_MAX) {
             (true, _) => format!("it has more than {LIST_MAX} elements, which no call takes"),
             (_, true) => format!("the lists of the request have more than {TOTAL_MAX} elements together"),

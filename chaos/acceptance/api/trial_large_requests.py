@@ -5,6 +5,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from google.protobuf.wrappers_pb2 import BytesValue
 from kit import Cluster, Refused, eventually
 from kit.protocol import HOLD, POST
 from kit.recovery import append, payment
@@ -32,6 +33,12 @@ def floods(node):
     with pytest.raises(Refused) as refused:
         client.call("Append", b"\x12\x05\x52\x80\x80\x80\x02" + b"\x32\x00" * (2 << 20))
     assert refused.value.reason == "REQUEST_MALFORMED"
+    # Among the requests of a message, a flood or a truncated one costs only itself.
+    good = [client.entries("j", [key]).SerializeToString() for key in ("before-the-bad", "behind-the-bad")]
+    for bad, reason in ((flood, "REQUEST_TOO_LARGE"), (flood[:20_001], "REQUEST_MALFORMED")):
+        message = b"".join(BytesValue(value=request).SerializeToString() for request in (good[0], bad, good[1]))
+        answers = client.call("AppendMany", message).answers
+        assert [(one.refused.reason, len(one.appended.receipts)) for one in answers] == [("", 1), (reason, 0), ("", 1)]
     assert peak_bytes(node) - before < 100 << 20
 
 
