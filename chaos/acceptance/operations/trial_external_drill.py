@@ -215,8 +215,9 @@ def yearly(dir):
         cluster.shape_lines(delay=0.2)
         drill = Drill(cluster, file, "--certs", cluster.pki.dir / "human-li.wei", *approved("a1", "drill", "run", str(file)))
         wait_for_a_geo_receipt(remote)
-        cluster.kill(*CITY)
+        # Waiting for the processes to end can take longer than the line needs to deliver the entries that are to be lost.
         cluster.cut_lines(True)
+        cluster.kill(*CITY)
         drill.says("take over now")
         said = people.succeeds("c1", "li.wei", "takeover", "--plan", "--json")
         confirm = ("takeover", "--confirm", json.loads(said)["plan_hash"])
