@@ -52,6 +52,8 @@ pub use encode::{encode_entry, encode_stored_entry, hidden_accounts};
 pub use extras::{AccountLimit, AccountRuleView, BodyView, Extras, LinkView};
 pub use hash::{EntryHasher, HASH_BYTES, Hash, Sha256, StorePart, chain, sha256, store_part};
 pub use lanes::HashedEntry;
+#[doc(hidden)]
+pub use lanes::sha256_all;
 pub use reader::Reader;
 pub use result::{EntryResult, Refused};
 pub use view::{EntryView, PostingView, Postings, RawPosting, ReferenceView, ReferencesIter};

@@ -308,6 +308,7 @@ struct Batch<'p> {
     entries: &'p [HashedEntry<'p>],
     /// Their keys.
     keys: &'p [Option<keys::JournalKey<'p>>],
+    witnesses: &'p [hashing::Witness<'p>],
     unchained: Vec<Unchained<'p>>,
 }
 
@@ -416,8 +417,14 @@ impl Ledger {
         self.policies.placed(self.geo_watermark);
         #[cfg(feature = "mutants")]
         self.regime.led_by(header.leader);
-        let entries = &hashing::read_entries(&proposal)?;
-        let keys = &self.keys_of(&proposal, entries)?;
+        // A command has at least five bytes, so the payload bounds the count.
+        let mut commands = Vec::with_capacity(usize::try_from(proposal.command_count()).unwrap_or(0));
+        for command in proposal.commands() {
+            commands.push(command?);
+        }
+        let entries = &hashing::read_entries(&commands)?;
+        let witnesses = &hashing::read_witnesses(&commands);
+        let keys = &self.keys_of(&commands, entries);
         self.count_closings(entries);
         let mut batch = Batch {
             log_index,
@@ -425,12 +432,12 @@ impl Ledger {
             missed: Vec::new(),
             entries,
             keys,
+            witnesses,
             unchained: Vec::new(),
         };
-        // A command has at least five bytes, so the payload bounds the count.
-        let mut outcomes = Vec::with_capacity(usize::try_from(proposal.command_count()).unwrap_or(0));
-        for (number, command) in (0_u32..).zip(proposal.commands()) {
-            outcomes.push(match command? {
+        let mut outcomes = Vec::with_capacity(commands.len());
+        for (number, command) in (0_u32..).zip(commands) {
+            outcomes.push(match command {
                 CommandView::Append(append) => self.apply_append(&mut batch, number, &append)?,
                 CommandView::Other(command) => {
                     let outcome = self.apply_command(log_index, command);
@@ -452,18 +459,17 @@ impl Ledger {
     /// The key of each of a proposal's entries, if its journal exists yet.
     fn keys_of<'p>(
         &self,
-        proposal: &ProposalView<'p>,
+        commands: &[CommandView<'p>],
         entries: &[HashedEntry<'p>],
-    ) -> Result<Vec<Option<keys::JournalKey<'p>>>, LedgerError> {
+    ) -> Vec<Option<keys::JournalKey<'p>>> {
         let (mut keys, mut entries) = (Vec::with_capacity(entries.len()), entries.iter());
-        for command in proposal.commands() {
-            let CommandView::Append(append) = command? else { continue };
+        for append in hashing::appends(commands) {
             let journal = self.journal(append.journal());
             let own = entries.by_ref().take(append.entry_count() as usize);
             keys.extend(own.map(|entry| self.keys.journal_key(journal?.id, entry.view.key())));
         }
         self.keys.ask_tables(&mut keys);
-        Ok(keys)
+        keys
     }
 
     fn apply_append<'p>(
@@ -472,9 +478,10 @@ impl Ledger {
         number: u32,
         append: &AppendView<'p>,
     ) -> Result<Outcome, LedgerError> {
-        let (entries, keys);
+        let (entries, keys, witnesses);
         (entries, batch.entries) = batch.entries.split_at(append.entry_count() as usize);
         (keys, batch.keys) = batch.keys.split_at(entries.len());
+        (witnesses, batch.witnesses) = batch.witnesses.split_at(append.witness_count());
         let shown_from = self.shown_from();
         let found = self.by_name.get(append.journal()).copied();
         let Some((at, journal)) = found.and_then(|at| Some((at, self.journals.get_mut(at)?))) else {
@@ -494,8 +501,8 @@ impl Ledger {
         let others = self.accounts - journal.account_count();
         journal.limit_accounts(others);
         let (balances_before, last_seal) = (journal.balances.len(), journal.last_sealed());
-        let applied =
-            append::append(journal, &mut self.keys, (append, entries, keys), (log_index, now_us), admit)?;
+        let request = append::Request { view: append, entries, keys, witnesses };
+        let applied = append::append(journal, &mut self.keys, request, (log_index, now_us), admit)?;
         self.accounts = others + journal.account_count();
         self.seals_applied += u64::from(journal.last_sealed() != last_seal);
         let declined = match applied {

@@ -39,9 +39,6 @@ impl<'a> HashedEntry<'a> {
     /// Like [`HashedEntry::all`], at the end of a list. An entry is large enough for a second copy to show.
     #[doc(hidden)]
     pub fn add_all(views: &[EntryView<'a>], list: &mut Vec<Self>) {
-        // The library compares the prefixes of all messages. An empty one must point into memory, too: at the address of `&[]`, glibc's
-        // memcmp for AVX-512 takes as long as hashing a block.
-        let whole = |payload: &'a [u8]| Message::prefixed(&payload[..0], payload);
         let mut payloads = Vec::with_capacity(views.len());
         payloads.extend(views.iter().map(EntryView::payload).filter(|it| !it.is_empty()).map(whole));
         let mut payload_hashes = sha256_each(&payloads).into_iter();
@@ -72,6 +69,18 @@ impl<'a> HashedEntry<'a> {
             None => Message::pair(&head[..0], head, tail),
         }
     }
+}
+
+/// The library compares the prefixes of all messages. An empty one must point into memory, too: at the address of `&[]`, glibc's memcmp
+/// for AVX-512 takes as long as hashing a block.
+fn whole(bytes: &[u8]) -> Message<'_> {
+    Message::prefixed(&bytes[..0], bytes)
+}
+
+/// SHA-256 of each of some byte strings, in their order.
+#[must_use]
+pub fn sha256_all<'a>(all: impl Iterator<Item = &'a [u8]>) -> Vec<Hash> {
+    sha256_each(&Vec::from_iter(all.map(whole)))
 }
 
 /// SHA-256 of each message, in their order.

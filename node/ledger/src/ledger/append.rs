@@ -7,7 +7,7 @@
 mod conflicts;
 
 use smallvec::SmallVec;
-use tercet_proto::canonical::{EntryResult, EntryView, Hash, HashedEntry, Refused, sha256};
+use tercet_proto::canonical::{EntryResult, EntryView, Hash, HashedEntry, Refused};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::entry::Kind;
@@ -20,9 +20,10 @@ use super::clearing::Pending;
 use super::command::AppendView;
 use super::conditions;
 use super::days::Booking;
+use super::hashing::Witness;
 use super::journal::Journal;
 use super::keys::{JournalKey, Keys, READ_AHEAD};
-use super::references::{self, Claims, Obstacle};
+use super::references::{self, Claims, Obstacle, Resolved};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
 use super::wording::{RefusedEntry, after_earlier_entries};
@@ -72,6 +73,16 @@ impl EntryOutcome {
     }
 }
 
+/// An append, with what was computed for all appends of its proposal together.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a, 'p> {
+    pub(super) view: &'a AppendView<'p>,
+    pub(super) entries: &'a [HashedEntry<'p>],
+    /// The entries' keys, unless the journal is as new as the proposal.
+    pub(super) keys: &'a [Option<JournalKey<'p>>],
+    pub(super) witnesses: &'a [Witness<'p>],
+}
+
 /// An append that was carried out.
 pub(super) struct Appended {
     pub(super) entries: Vec<EntryOutcome>,
@@ -94,10 +105,11 @@ pub(super) enum Declined {
 pub(super) fn append(
     journal: &mut Journal,
     keys: &mut Keys,
-    (view, entries, prepared): (&AppendView<'_>, &[HashedEntry<'_>], &[Option<JournalKey<'_>>]),
+    request: Request<'_, '_>,
     (log_index, recorded_at_us): (u64, i64),
     admit: impl FnOnce(&Journal, &Effects, u64) -> Result<(), Refusal>,
 ) -> Result<Result<Appended, Declined>, LedgerError> {
+    let Request { view, entries, .. } = request;
     if view.netted().is_some() && !journal.options.has_net_requests {
         (journal.options.has_net_requests, journal.dirty) = (true, true);
     }
@@ -107,8 +119,8 @@ pub(super) fn append(
         unmet = conditions::judge(journal, keys, view, log_index)?;
     }
     let mark = keys.mark();
-    let mut attempt = Attempt::new(journal, keys, view, entries, recorded_at_us);
-    attempt.take_all(entries, prepared)?;
+    let mut attempt = Attempt::new(journal, keys, request, recorded_at_us);
+    attempt.take_all(entries, request.keys)?;
     attempt.book_net(entries);
     let Attempt { effects, pending, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
     let (new, known) = ((outcomes.len() - skipped.len()) as u64, skipped.len() as u64);
@@ -150,8 +162,7 @@ struct Attempt<'a, 'p> {
     keys: &'a mut Keys,
     recorded_at_us: i64,
     view: &'a AppendView<'p>,
-    /// The contents of the entries that others are about, by the numbers of the latter.
-    witnesses: SmallVec<[(u32, &'p [u8]); 1]>,
+    witnesses: &'a [Witness<'p>],
     /// The sequence number of the newest entry so far.
     seq: u64,
     effects: Effects,
@@ -170,8 +181,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
     fn new(
         journal: &'a mut Journal,
         keys: &'a mut Keys,
-        view: &'a AppendView<'p>,
-        entries: &'a [HashedEntry<'p>],
+        Request { view, entries, witnesses, .. }: Request<'a, 'p>,
         recorded_at_us: i64,
     ) -> Self {
         // So many have been read.
@@ -180,7 +190,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             recorded_at_us,
             view,
             seq: journal.head.seq,
-            witnesses: view.witnesses().collect(),
+            witnesses,
             effects: Effects::new(journal, expected, view.netted().is_some()),
             pending: Pending::default(),
             claims: Claims::of(journal, view, entries),
@@ -194,8 +204,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         }
     }
 
-    /// Takes the request's entries in their order: some at a time, so that their keys and balances can be prefetched. `prepared` has their keys,
-    /// unless the journal is as new as the proposal.
+    /// Takes the request's entries in their order: some at a time, so that their keys and balances can be prefetched.
     fn take_all(
         &mut self,
         entries: &[HashedEntry<'p>],
@@ -265,11 +274,15 @@ impl<'a, 'p> Attempt<'a, 'p> {
                     return Ok(());
                 }
                 self.seq += 1;
+                let resolved = match &target {
+                    Found::Target(Ok(Some(target))) => Resolved::by(entry, target),
+                    _ => None,
+                };
                 let (booking, result) = self.book(number, (entry, hashes), target)?;
                 if let Some(claims) =
                     self.claims.as_mut().filter(|_| result.is_booked() && self.declined.is_none())
                 {
-                    claims.keep(self.journal, self.keys, self.seq, number)?;
+                    claims.keep(self.journal, self.keys, self.seq, number, resolved)?;
                 }
                 if result.is_booked() || !Mutant::RefusalForgotten.is_planted() {
                     self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
@@ -438,10 +451,10 @@ impl<'a, 'p> Attempt<'a, 'p> {
             return refuse(Reason::TargetMismatch);
         }
         // A witness proves itself: it has the content hash that the key is known with.
-        let witness = self.witnesses.binary_search_by_key(&number, |(entry, _)| *entry as usize);
-        let witness = witness.map(|at| (self.witnesses[at].1, sha256(self.witnesses[at].1))).ok();
-        let witness = witness.filter(|(_, hash)| known.content == first_bytes(hash));
-        let target = witness.and_then(|(witness, hash)| Some((EntryView::of_content(witness).ok()?, hash)));
+        let witness = self.witnesses.binary_search_by_key(&number, |witness| witness.entry as usize);
+        let witness = witness.ok().map(|at| &self.witnesses[at]);
+        let witness = witness.filter(|witness| known.content == first_bytes(&witness.hash));
+        let target = witness.and_then(|it| Some((EntryView::of_content(it.content).ok()?, it.hash)));
         let Some((target, hash)) = target else { return Ok(Found::Unwitnessed) };
         if hash != link.content_hash && !Mutant::WitnessUnchecked.is_planted() {
             return refuse(Reason::TargetMismatch);

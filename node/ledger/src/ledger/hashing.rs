@@ -4,12 +4,12 @@
 //! Invariants: no rule depends on an entry hash or a chain hash; when a proposal has been applied, each journal's head and each outcome of a
 //! new entry have theirs.
 
-use tercet_proto::canonical::{CanonicalError, Hash, HashedEntry, chain, store_part};
+use tercet_proto::canonical::{CanonicalError, Hash, HashedEntry, chain, sha256_all, store_part};
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 
 use super::Outcome;
 use super::append::EntryOutcome;
-use super::command::{CommandView, ProposalView};
+use super::command::{AppendView, CommandView};
 use super::journal::Journal;
 
 /// So many entries are hashed together. The lists for that stay in the processor's cache, and the allocator need not ask the kernel for them.
@@ -25,29 +25,47 @@ pub(super) struct Unchained<'e> {
     pub(super) entries: &'e [HashedEntry<'e>],
 }
 
+/// The content of the entry that another one is about.
+pub(super) struct Witness<'p> {
+    /// The number of the other entry in its append.
+    pub(super) entry: u32,
+    pub(super) content: &'p [u8],
+    pub(super) hash: Hash,
+}
+
+/// The appends among some commands.
+pub(super) fn appends<'c, 'p>(commands: &'c [CommandView<'p>]) -> impl Iterator<Item = &'c AppendView<'p>> {
+    commands.iter().filter_map(|command| match command {
+        CommandView::Append(append) => Some(append),
+        CommandView::Other(_) => None,
+    })
+}
+
 /// The entries of all appends of a proposal, in their order, with their content hashes. Needs no state.
-pub(super) fn read_entries<'p>(proposal: &ProposalView<'p>) -> Result<Vec<HashedEntry<'p>>, CanonicalError> {
-    let (mut views, mut entries) = (Vec::new(), Vec::new());
-    for command in proposal.commands() {
-        if let CommandView::Append(append) = command? {
-            if views.capacity() == 0 {
-                // The others are likely to be as large as the first. The stated counts are trusted only up to the limit for requests.
-                let expected =
-                    (append.entry_count() as usize).saturating_mul(proposal.command_count() as usize);
-                views.reserve(expected.min(TOGETHER));
-                entries.reserve(expected.min(MAX_REQUEST_ENTRIES));
-            }
-            for entry in append.entries() {
-                views.push(entry?);
-                if views.len() == TOGETHER {
-                    HashedEntry::add_all(&views, &mut entries);
-                    views.clear();
-                }
+pub(super) fn read_entries<'p>(commands: &[CommandView<'p>]) -> Result<Vec<HashedEntry<'p>>, CanonicalError> {
+    // The stated counts are trusted only up to the limit for requests.
+    let expected =
+        appends(commands).map(|append| append.entry_count() as usize).fold(0, usize::saturating_add);
+    let mut views = Vec::with_capacity(expected.min(TOGETHER));
+    let mut entries = Vec::with_capacity(expected.min(MAX_REQUEST_ENTRIES));
+    for append in appends(commands) {
+        for entry in append.entries() {
+            views.push(entry?);
+            if views.len() == TOGETHER {
+                HashedEntry::add_all(&views, &mut entries);
+                views.clear();
             }
         }
     }
     HashedEntry::add_all(&views, &mut entries);
     Ok(entries)
+}
+
+/// The same for their witnesses.
+pub(super) fn read_witnesses<'p>(commands: &[CommandView<'p>]) -> Vec<Witness<'p>> {
+    let all = Vec::from_iter(appends(commands).flat_map(AppendView::witnesses));
+    let hashes = sha256_all(all.iter().map(|(_, content)| *content));
+    all.into_iter().zip(hashes).map(|((entry, content), hash)| Witness { entry, content, hash }).collect()
 }
 
 /// Adds the new entries to the chains of their journals, and writes their hashes into `outcomes`, which are those of all commands.

@@ -18,7 +18,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use smallvec::SmallVec;
-use tercet_proto::canonical::{EntryView, Hash, HashedEntry, Sha256, sha256};
+use tercet_proto::canonical::{EntryView, Hash, HashedEntry, PostingView, Sha256, sha256};
 use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -28,6 +28,7 @@ use tercet_proto::v1::posting::Side;
 use tercet_storage::mutants::Mutant;
 
 use super::Ledger;
+use super::booking::Target;
 use super::claim_shortcuts::ClaimShortcuts;
 use super::command::{AppendView, Clause, HeldReturn};
 use super::journal::Journal;
@@ -73,6 +74,20 @@ fn parties<'a>(journal: &'a Journal, entry: &EntryView<'a>) -> Parties<'a> {
     Parties::new(entry.postings(), |account| journal.accounts.owner(account))
 }
 
+/// The participant of a posting's account, if that is a POSITION account. Its balance is quicker to find than its declaration, and booking
+/// needs the balance next.
+fn position_participant<'a>(journal: &'a Journal, posting: &PostingView<'_>) -> Option<&'a str> {
+    let (accounts, balances) = (&journal.accounts, &journal.balances);
+    let declared = || {
+        let account = accounts.get(posting.account).filter(|it| it.role() == Role::Position);
+        account.map(|it| accounts.participant_of(it))
+    };
+    let terms = balances.find(posting.account, posting.currency).and_then(|balance| balances.terms(balance));
+    let known = terms.filter(|it| it.participant > 0).map(|it| &**accounts.participant(it.participant));
+    debug_assert!(known.is_none() || known == declared());
+    known.or_else(declared)
+}
+
 /// Why an entry cannot make its claims.
 #[derive(Clone, Copy)]
 pub(super) enum Obstacle {
@@ -82,6 +97,28 @@ pub(super) enum Obstacle {
     Repeated(usize),
     /// It returns a POST, and the leader has not said what its name is.
     Unwitnessed,
+}
+
+/// What an entry does to the hold with this seq, if it is booked.
+#[derive(Clone, Copy)]
+pub(super) enum Resolved {
+    Voided(u64),
+    /// It has all postings of the hold, so no earlier POST can have taken any.
+    PostedWhole(u64),
+    PostedInPart(u64),
+}
+
+impl Resolved {
+    pub(super) fn by(entry: &EntryView<'_>, target: &Target<'_>) -> Option<Self> {
+        match entry.kind() {
+            Kind::Void => Some(Self::Voided(target.seq)),
+            Kind::Post if entry.raw_postings().eq(target.entry.raw_postings()) => {
+                Some(Self::PostedWhole(target.seq))
+            }
+            Kind::Post => Some(Self::PostedInPart(target.seq)),
+            _ => None,
+        }
+    }
 }
 
 /// Where the generations of a claim end.
@@ -158,7 +195,7 @@ impl<'a, 'p> Claims<'a, 'p> {
         };
         let Some(uetr) = reference(entry, UETR).filter(is_claimed) else { return Ok(None) };
         let (accounts, root) = (&journal.accounts, target.unwrap_or(entry));
-        let debited = || root.postings().filter(|it| it.side == Side::Debit).map(|it| it.account);
+        let debited = || root.postings().filter(|it| it.side == Side::Debit);
         // Both rules agree on the usual entry, which has one debit and cannot be only a fee. The older one needs no memory.
         if journal.options.payment_rules.is_some()
             && (debited().nth(1).is_some() || !accounts.fees().is_empty())
@@ -176,11 +213,9 @@ impl<'a, 'p> Claims<'a, 'p> {
                 obstacle => Ok(obstacle),
             };
         }
-        let positions =
-            debited().filter_map(|name| accounts.get(name).filter(|it| it.role() == Role::Position));
-        let mut payers =
-            positions.map(|it| accounts.aliases().participant(accounts.participant_of(it))).peekable();
-        let other = payers.peek().is_none().then(|| debited().next().map(|name| accounts.owner(name).0));
+        let participants = debited().filter_map(|it| position_participant(journal, &it));
+        let mut payers = participants.map(|name| accounts.aliases().participant(name)).peekable();
+        let other = payers.peek().is_none().then(|| debited().next().map(|it| accounts.owner(it.account).0));
         self.claim(journal, keys, number, payment::payment_name(uetr, false), payers.chain(other.flatten()))
     }
 
@@ -333,21 +368,20 @@ impl<'a, 'p> Claims<'a, 'p> {
         keys: &mut Keys,
         seq: u64,
         number: usize,
+        resolved: Option<Resolved>,
     ) -> Result<(), LedgerError> {
         let entry = &self.entries[number].view;
         if !self.wanted.is_empty() {
             self.claimants.push((seq, number));
         }
-        if payment::resolves_hold(entry.kind()) {
-            let hold = entry.extras().link.and_then(|link| keys.journal_key(journal.id, link.key));
-            match hold.map(|key| keys.find(&key)).transpose()?.flatten() {
-                Some(hold) if entry.kind() == Kind::Void => _ = self.voided.insert(hold.seq()),
-                Some(hold) => {
-                    let marker = posted_marker(hold.seq());
-                    self.wanted.extend(keys.find_marker(journal.id, &marker)?.is_none().then_some(marker));
-                }
-                None => {}
+        match resolved {
+            Some(Resolved::Voided(hold)) => _ = self.voided.insert(hold),
+            Some(Resolved::PostedWhole(hold)) => self.wanted.push(posted_marker(hold)),
+            Some(Resolved::PostedInPart(hold)) => {
+                let marker = posted_marker(hold);
+                self.wanted.extend(keys.find_marker(journal.id, &marker)?.is_none().then_some(marker));
             }
+            None => {}
         }
         let content = if entry.kind() == Kind::Hold { OF_A_HOLD } else { [0; CONTENT_BYTES] };
         self.wanted

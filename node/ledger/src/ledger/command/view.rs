@@ -316,6 +316,10 @@ impl<'a> AppendView<'a> {
         (0..self.witness_count).map_while(move |_| read_witness(&mut reader).ok())
     }
 
+    pub(in crate::ledger) const fn witness_count(&self) -> usize {
+        self.witness_count as usize
+    }
+
     pub(in crate::ledger) fn clauses(&self) -> impl Iterator<Item = Clause<'a>> + use<'a> {
         let mut reader = Reader::new(self.clauses);
         std::iter::from_fn(move || if reader.is_empty() { None } else { Clause::read(&mut reader).ok() })

@@ -22,15 +22,43 @@ fn reversal(of: &Entry, content_hash: [u8; 32]) -> Entry {
     Entry { key, kind, postings, link: Some(Box::new(link)), ..of.clone() }
 }
 
-/// Appends an entry with the content of the one that it is about.
-fn append_with(replica: &mut Replica, entry: Entry, target: &Entry) -> Outcome {
+/// The command for an entry, with the content of the one that it is about.
+fn witnessed(journal: &str, entry: Entry, target: &Entry) -> PreparedCommand {
     let mut bytes = Vec::new();
     encode_entry(target, &mut bytes).unwrap();
     let content = EntryView::parse(&bytes).unwrap().0.content();
-    let command = PreparedCommand::append(&request("j", vec![entry])).unwrap();
+    let command = PreparedCommand::append(&request(journal, vec![entry])).unwrap();
+    command.with_witnesses(&[(0, content)]).unwrap()
+}
+
+fn append_with(replica: &mut Replica, entry: Entry, target: &Entry) -> Outcome {
     let mut builder = replica.builder();
-    builder.push_prepared(&command.with_witnesses(&[(0, content)]).unwrap());
+    builder.push_prepared(&witnessed("j", entry, target));
     replica.apply(Some(builder.finish())).pop().unwrap()
+}
+
+/// Each request of a proposal is judged by its own witness, also behind one that is refused before its witness is looked at.
+#[test]
+fn requests_of_one_proposal_keep_their_witnesses() {
+    let mut replica = Replica::with_journal();
+    let payments = Vec::from_iter((0..40).map(|number| payment(&format!("k{number}"), "AB", number + 1)));
+    replica.append(payments.clone());
+    let mut builder = replica.builder();
+    for (number, payment) in payments.iter().enumerate() {
+        let entry = reversal(payment, EntryHasher::of(payment).unwrap().content_hash());
+        builder.push_prepared(&match number % 4 {
+            1 => witnessed("missing", entry, payment),
+            2 => witnessed("j", entry, &payments[0]),
+            _ => witnessed("j", entry, payment),
+        });
+    }
+    let outcomes = replica.apply(Some(builder.finish()));
+    let kinds = outcomes.iter().map(|outcome| match outcome {
+        Outcome::Appended { .. } => "booked",
+        Outcome::Unwitnessed => "unwitnessed",
+        _ => "refused",
+    });
+    assert_eq!(Vec::from_iter(kinds), ["booked", "refused", "unwitnessed", "booked"].repeat(10));
 }
 
 /// Keys are known with the first half of their content hash. A link that was wrong in the second half only was not refused: the leader took
