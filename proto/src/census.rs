@@ -21,6 +21,8 @@ use crate::{FILE_DESCRIPTOR_SET, v1};
 const LIST_MAX: usize = 1 << 14;
 /// Maximum number of elements at any depth. The largest message has fewer valid postings, because each takes at least 14 bytes.
 const TOTAL_MAX: usize = 400_000;
+/// A refusal names neither bound, because a request within it may still be too large.
+const LIMITS: &str = "docs/configuration.md has the limits";
 
 /// A field that is repeated, or has repeated ones inside.
 struct Field {
@@ -133,8 +135,8 @@ fn check_as(is_meant: &dyn Fn(&Request) -> bool, depth: Depth, mut message: &[u8
                 .map_err(|error| Refusal::new(Reason::RequestMalformed, &field.name, error.to_string()))?,
         };
         let why = match (lengths[at] > LIST_MAX, total > TOTAL_MAX) {
-            (true, _) => format!("it has more than {LIST_MAX} elements, which no call takes"),
-            (_, true) => format!("the lists of the request have more than {TOTAL_MAX} elements together"),
+            (true, _) => format!("it has far too many elements; {LIMITS}"),
+            (_, true) => format!("the lists of the request have far too many elements together; {LIMITS}"),
             _ => continue,
         };
         // FetchRecords has this reason for any list that is too long.

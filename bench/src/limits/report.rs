@@ -137,7 +137,7 @@ impl fmt::Display for Report {
                     format!("{:.0}", row.tenth),
                     format!("{:.0}", row.full),
                     row.ratio.map(|ratio| format!("{ratio:.1}")).unwrap_or_default(),
-                    row.met.map_or("", |met| if met { "met" } else { "MISSED" }).to_owned(),
+                    row.met.map_or("none", |met| if met { "met" } else { "MISSED" }).to_owned(),
                     both(row.cpu_ms),
                     both(row.slowest_payment_ms),
                 ]);
@@ -149,7 +149,8 @@ impl fmt::Display for Report {
         }
         write!(
             f,
-            "\ntargets: at most {MAX_GROWTH} times the first figure, which counts as at least {NOISE_MS} ms or {NOISE_MIB} MiB; payments under {SLOW_PAYMENT_MS} ms; no change of leader"
+            "\nthe last two columns have both sizes; the size of an entry is its postings\n\
+             targets: at most {MAX_GROWTH} times the first figure, which counts as at least {NOISE_MS} ms or {NOISE_MIB} MiB; payments under {SLOW_PAYMENT_MS} ms; no change of leader"
         )
     }
 }

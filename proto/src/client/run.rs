@@ -47,6 +47,16 @@ impl<'a> Call<'a> {
     pub(super) fn streaming(self) -> Self {
         Self { streams: true, ..self }
     }
+
+    /// The call for the next attempt. Any node can read a journal, and each has limits of its own, so a full leader is not insisted on.
+    fn after(self, failure: &Failure) -> Self {
+        let is_full = matches!(failure, Failure::Refused(refusal, _) if refusal.reason == Reason::Overloaded);
+        if is_full && !self.writes && self.journal.is_some() {
+            Self { prefer: Prefer::Any, ..self }
+        } else {
+            self
+        }
+    }
 }
 
 /// The results of a call's attempts so far.
@@ -163,7 +173,7 @@ impl Client {
     /// Like [`Client::run_until`]. `failed` is the endpoint and the failure of a first attempt that was made in another way.
     pub(super) async fn run_after<Req, Resp, Fut>(
         &self,
-        call: Call<'_>,
+        mut call: Call<'_>,
         request: Req,
         deadline: Instant,
         mut failed: Option<Box<(String, Failure)>>,
@@ -199,6 +209,7 @@ impl Client {
                 }
             };
             let jump = self.route_after(call, &endpoint, &failure);
+            call = call.after(&failure);
             tracing::debug!(%endpoint, attempt = account.attempts, failure = %failure.text(), "attempt failed");
             if let Some(error) = account.note(&endpoint, failure, call.writes) {
                 return Err(error);

@@ -7,7 +7,7 @@ mod service;
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -67,6 +67,8 @@ struct Knobs {
     many_refused: Mutex<Option<Reason>>,
     /// A read or tail breaks after so many messages; 0: never.
     break_after: AtomicUsize,
+    /// Whether it refuses `GetJournal` as OVERLOADED.
+    is_full_of_reads: AtomicBool,
 }
 
 pub(crate) struct Cluster {
@@ -179,6 +181,10 @@ impl Cluster {
 
     pub(crate) fn break_reads_after(&self, node: usize, messages: usize) {
         self.world.nodes[node].break_after.store(messages, Ordering::SeqCst);
+    }
+
+    pub(crate) fn fill_with_reads(&self, node: usize) {
+        self.world.nodes[node].is_full_of_reads.store(true, Ordering::SeqCst);
     }
 
     /// Reads leave this seq out.

@@ -51,6 +51,19 @@ async fn goes_straight_to_the_leader_once_an_answer_named_it() {
 }
 
 #[tokio::test]
+async fn a_read_finds_the_one_node_that_has_room_for_it() {
+    let cluster = Cluster::start(3).await;
+    cluster.lead(0);
+    cluster.fill_with_reads(0);
+    cluster.fill_with_reads(1);
+    let client = client(&cluster, &[0]);
+    assert_eq!(client.get_journal("j", v1::Consistency::Linearizable).await.unwrap().name, "j");
+    assert_eq!(seqs(&client, &["k1"]).await, [1]);
+    assert_eq!([0, 1, 2].map(|node| cluster.appends_at(node)), [1, 0, 0]);
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn a_leader_change_is_not_seen_by_the_caller() {
     let cluster = Cluster::start(3).await;
     cluster.lead(0);

@@ -230,7 +230,9 @@ impl Accounts {
                     Some(("role", why.into()))
                 }
                 "" => None,
-                _ => is_full.then(|| ("participant", format!("a journal has at most {MAX_PARTICIPANTS}"))),
+                _ => is_full.then(|| {
+                    ("participant", format!("a journal has at most {MAX_PARTICIPANTS} participants"))
+                }),
             };
         };
         let participant = &**self.participant(known.participant);

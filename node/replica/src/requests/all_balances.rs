@@ -21,7 +21,9 @@ use crate::replica::Replica;
 const PAGE_ROWS: usize = 1_024;
 
 fn too_many() -> Refusal {
-    Refusal::new(Reason::Overloaded, "", "too many listings of this journal's balances are under way")
+    let why =
+        "too many listings of this journal's balances are under way at this node; another node may have room";
+    Refusal::new(Reason::Overloaded, "", why)
 }
 
 /// StreamBalances.

@@ -282,7 +282,9 @@ impl Counted {
                 Refusal::new(
                     Reason::RequestTooLarge,
                     "",
-                    format!("a message of {bytes} bytes; {most} are taken"),
+                    format!(
+                        "a message of {bytes} bytes is not read: at most {most} are, and its call's own limit may be lower"
+                    ),
                 )
             }
             Wrong::TwoMessages => {

@@ -204,6 +204,9 @@ impl v1::ledger_server::Ledger for Node {
     ) -> Result<Response<v1::Journal>, Status> {
         let name = request.into_inner().name;
         self.check_journal(&name)?;
+        if self.world.nodes[self.index].is_full_of_reads.load(Ordering::SeqCst) {
+            return Err(self.refuse(Refusal::new(Reason::Overloaded, "", "too many reads")));
+        }
         let seq = self.world.entries.borrow().len() as u64;
         let head = Some(v1::Head { seq, chain_hash: self.chain_hash(seq) });
         Ok(self.answer(v1::Journal { name, head, ..v1::Journal::default() }))

@@ -1,6 +1,7 @@
 //! Completes the refusal of an entry with the facts of its journal that help to correct it.
 
 use tercet_proto::canonical::{BodyView, EntryView, Refused};
+use tercet_proto::limits::{MAX_HELD_POSTINGS, MAX_OPEN_HOLDS};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
@@ -39,6 +40,12 @@ impl Journal {
                     .map_or("one".into(), |posting| String::from_utf8_lossy(&posting.currency).into_owned());
                 let message = format!("{currency} is not a currency of the journal ({})", known.join(", "));
                 Refusal { message: message + "; `tercet journal amend --add-currency` adds one", ..refusal }
+            }
+            (Reason::HoldsFull, _) => {
+                let message = format!(
+                    "a journal has at most {MAX_OPEN_HOLDS} open holds, with {MAX_HELD_POSTINGS} postings together: post or void some"
+                );
+                Refusal { message, ..refusal }
             }
             (Reason::AccountConflict, _) => {
                 let Some(BodyView::Account(rule)) = entry.extras().body else { return refusal };
