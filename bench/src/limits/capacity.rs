@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use tercet_proto::client::{Client, ClientOptions};
 use tercet_proto::limits::FEW_ACCOUNTS;
 use tercet_proto::v1::{self, Consistency};
 use tonic::Streaming;
@@ -18,6 +19,8 @@ const PAYMENTS_PER_JOURNAL: usize = 10;
 const READS_PER_JOURNAL: usize = 5;
 /// Fewer journals get more passes, so that both sizes are timed for equally long. A machine's speed can halve for a tenth of a second.
 const JOURNALS_OF_ALL_PASSES: usize = 1_000;
+/// Sessions that each journal closes before its cut-off. A node writes a checkpoint after 256 closings, and both sizes must have some.
+const SESSIONS: u32 = 8;
 const TAIL_CALLERS: usize = 8;
 const TAILED_PAYMENTS: usize = 200;
 /// Accounts of the case `listings`. Their balances exceed a connection's buffers, so a listing stays open until it is read.
@@ -69,8 +72,27 @@ pub(super) async fn journals(run: &Run<'_>, count: usize) -> Result<()> {
         concurrently(read().map(|journal| journal.statement(bank(0), lines))),
     )
     .await?;
-    run.step("cut the day", concurrently(all.iter().map(Journal::cut_day))).await?;
-    run.step("seal", concurrently(all.iter().map(Journal::seal))).await.map(drop)
+    run.step("cut sessions and the day", concurrently(all.iter().map(cut_sessions_and_day))).await?;
+    run.step("seal at all nodes", seal_at_all_nodes(run, &all)).await
+}
+
+async fn cut_sessions_and_day(journal: &Journal) -> Result<()> {
+    for number in 1..=SESSIONS {
+        journal.close_session(number).await?;
+    }
+    journal.cut_day().await
+}
+
+/// Followers compute a sealed date in the background, up to a second later. A short step would end before that work, and a long one not.
+async fn seal_at_all_nodes(run: &Run<'_>, journals: &[Journal]) -> Result<()> {
+    let options = ClientOptions { follow_leader: false, ..Default::default() };
+    let connect = |address: &String| Client::connect(vec![address.clone()], options.clone());
+    let nodes = run.bed.addresses.values().map(connect).collect::<Result<Vec<_>, _>>()?;
+    let seal = async |journal: &Journal| {
+        journal.seal().await?;
+        try_join_all(nodes.iter().map(|node| journal.until_day_at(node))).await.map(drop)
+    };
+    concurrently(journals.iter().map(seal)).await.map(drop)
 }
 
 pub(super) async fn tails(run: &Run<'_>, count: usize) -> Result<()> {

@@ -5,6 +5,7 @@
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::TryStreamExt;
@@ -23,6 +24,8 @@ use crate::load::{BUSINESS_DATE, CURRENCY};
 pub(super) const BATCH: usize = 8_000;
 /// Banks of a case that is not about their number.
 pub(super) const BANKS: usize = 100;
+/// Pause between two questions to a node that is behind.
+const POLL: Duration = Duration::from_millis(5);
 
 pub(super) fn check<T: PartialEq + Debug + Copy>(what: &str, found: T, expected: T) -> Result<()> {
     ensure!(found == expected, "{what}: expected {expected:?}, found {found:?}");
@@ -170,6 +173,19 @@ impl Journal {
         self.control(Kind::DaySeal, NEXT_DATE, seal).await?;
         let sealed = self.client.day_if_ready(&request).await?.day.context("no day")?;
         check("the seal's seq", sealed.seal_seq, self.head.get())
+    }
+
+    /// Waits until a node has computed the sealed date for itself, with the same hash.
+    pub(super) async fn until_day_at(&self, node: &Client) -> Result<()> {
+        while node.get_journal(&self.name, Consistency::Local).await?.head.context("no head")?.seq
+            < self.head.get()
+        {
+            tokio::time::sleep(POLL).await;
+        }
+        let consistency = Consistency::Local.into();
+        let request = v1::GetDayRequest { journal: self.name.clone(), consistency, ..Default::default() };
+        let day = Box::pin(node.day(&request, &|_| ())).await?.day.context("no day")?;
+        check("a node's seal", day.seal_seq, self.head.get())
     }
 
     /// Compares rows of account, currency and balance with the acknowledged postings.
