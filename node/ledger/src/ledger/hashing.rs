@@ -5,7 +5,6 @@
 //! new entry have theirs.
 
 use tercet_proto::canonical::{CanonicalError, Hash, HashedEntry, chain, sha256_all, store_part};
-use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 
 use super::Outcome;
 use super::append::EntryOutcome;
@@ -43,11 +42,10 @@ pub(super) fn appends<'c, 'p>(commands: &'c [CommandView<'p>]) -> impl Iterator<
 
 /// The entries of all appends of a proposal, in their order, with their content hashes. Needs no state.
 pub(super) fn read_entries<'p>(commands: &[CommandView<'p>]) -> Result<Vec<HashedEntry<'p>>, CanonicalError> {
-    // The stated counts are trusted only up to the limit for requests.
-    let expected =
-        appends(commands).map(|append| append.entry_count() as usize).fold(0, usize::saturating_add);
+    // A stated count is trusted only as far as the append has bytes for it.
+    let expected: usize = appends(commands).map(AppendView::entries_max).sum();
     let mut views = Vec::with_capacity(expected.min(TOGETHER));
-    let mut entries = Vec::with_capacity(expected.min(MAX_REQUEST_ENTRIES));
+    let mut entries = Vec::with_capacity(expected);
     for append in appends(commands) {
         for entry in append.entries() {
             views.push(entry?);

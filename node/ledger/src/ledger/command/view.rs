@@ -316,6 +316,12 @@ impl<'a> AppendView<'a> {
         (0..self.witness_count).map_while(move |_| read_witness(&mut reader).ok())
     }
 
+    /// How many entries it can have: the stated number, unless its bytes are too few for that.
+    pub(in crate::ledger) fn entries_max(&self) -> usize {
+        const ENTRY_BYTES_MIN: usize = 16;
+        (self.count as usize).min(self.entries.len() / ENTRY_BYTES_MIN)
+    }
+
     pub(in crate::ledger) const fn witness_count(&self) -> usize {
         self.witness_count as usize
     }
