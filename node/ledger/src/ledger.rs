@@ -308,7 +308,7 @@ struct Batch<'p> {
     entries: &'p [HashedEntry<'p>],
     /// Their keys.
     keys: &'p [Option<keys::JournalKey<'p>>],
-    witnesses: &'p [hashing::Witness<'p>],
+    witnesses: &'p [append::Witness<'p>],
     unchained: Vec<Unchained<'p>>,
 }
 

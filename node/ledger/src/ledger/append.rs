@@ -20,7 +20,6 @@ use super::clearing::Pending;
 use super::command::AppendView;
 use super::conditions;
 use super::days::Booking;
-use super::hashing::Witness;
 use super::journal::Journal;
 use super::keys::{JournalKey, Keys, READ_AHEAD};
 use super::references::{self, Claims, Obstacle, Resolved};
@@ -71,6 +70,14 @@ impl EntryOutcome {
             Self::New { seq, .. } | Self::Replayed { seq } | Self::Conflict { seq } => *seq,
         }
     }
+}
+
+/// The content of the entry that another one is about.
+pub(super) struct Witness<'p> {
+    /// The number of the other entry in its append.
+    pub(super) entry: u32,
+    pub(super) content: &'p [u8],
+    pub(super) hash: Hash,
 }
 
 /// An append, with what was computed for all appends of its proposal together.

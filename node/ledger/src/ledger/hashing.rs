@@ -7,7 +7,7 @@
 use tercet_proto::canonical::{CanonicalError, Hash, HashedEntry, chain, sha256_all, store_part};
 
 use super::Outcome;
-use super::append::EntryOutcome;
+use super::append::{EntryOutcome, Witness};
 use super::command::{AppendView, CommandView};
 use super::journal::Journal;
 
@@ -22,14 +22,6 @@ pub(super) struct Unchained<'e> {
     pub(super) journal: usize,
     pub(super) author: &'e str,
     pub(super) entries: &'e [HashedEntry<'e>],
-}
-
-/// The content of the entry that another one is about.
-pub(super) struct Witness<'p> {
-    /// The number of the other entry in its append.
-    pub(super) entry: u32,
-    pub(super) content: &'p [u8],
-    pub(super) hash: Hash,
 }
 
 /// The appends among some commands.
