@@ -9,9 +9,8 @@ import grpc
 class FailingRelay(grpc.GenericRpcHandler):
     """Passes unary calls on, except those of `method` whose request contains `containing`. Those fail, or with `hangs` get no answer."""
 
-    def __init__(self, node, method, containing=b"", hangs=False, topology=b"", names_leader=True):
+    def __init__(self, node, method, containing=b"", hangs=False, topology=b""):
         self.method, self.containing, self.hangs, self.topology = method, containing, hangs, topology
-        self.names_leader = names_leader  # A client that a refusal has led to the leader bypasses the relay from then on.
         self.stopped = threading.Event()
         self.channel = grpc.insecure_channel(node.endpoint)
         self.server = grpc.server(ThreadPoolExecutor(8), [self])
@@ -37,7 +36,8 @@ class FailingRelay(grpc.GenericRpcHandler):
             try:
                 return self.channel.unary_unary(call.method)(request)
             except grpc.RpcError as error:
-                context.set_trailing_metadata([pair for pair in error.trailing_metadata() if self.names_leader or "leader" not in pair[0]])
+                # A client that a refusal has led to the leader would bypass the relay from then on.
+                context.set_trailing_metadata([pair for pair in error.trailing_metadata() if "leader" not in pair[0]])
                 return context.abort(error.code(), error.details())
 
         return grpc.unary_unary_rpc_method_handler(answer)

@@ -73,7 +73,7 @@ def paying(j, node):
     assert (error["reason"], error["metadata"]["seq"]) == ("KEY_CONFLICT", "4"), error
     # Neither failure may suggest another key.
     for method, line in (("GetEntry", pay), ("Append", "pay BANK-A BANK-B 0.50 CNY --key k2")):
-        with FailingRelay(node, method, names_leader=False) as relay:
+        with FailingRelay(node, method) as relay:
             assert "with the same key" in j(f"{line} --endpoint {relay.endpoint}", 4).stderr
         j(line)
     assert j.balances() == {"BANK-A": -1251_00, "BANK-B": 1251_00}
