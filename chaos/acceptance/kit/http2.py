@@ -4,6 +4,9 @@ import select
 import socket
 
 import h2.config
+import h2.connection
+import h2.exceptions
+import h2.settings
 
 HERE = "127.0.0.2"
 

@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import urllib.error
+import urllib.parse
 
 from kit import ROOT, enter_namespace, free_port, skip, wait_for
 
