@@ -1,7 +1,10 @@
 """Small file systems that can be filled."""
 
+import contextlib
 import ctypes
-import os
+import shutil
+
+from kit import wait_for
 
 # Two segments, the ballast, and what has to be free for that.
 DISK_MIB = 160
@@ -15,13 +18,14 @@ def mount(at, mib=DISK_MIB):
 
 
 def fill(disk):
-    """Takes the last byte."""
-    with (disk / "filling").open("wb", buffering=0) as filling:
-        for size in (1 << 20, 4096):
-            try:
-                while filling.write(b"\x5a" * size) == size:
-                    pass
-            except OSError:
-                continue
-    free = os.statvfs(disk)
-    assert free.f_bavail * free.f_frsize < 4096, free
+    """Takes the last byte, also of what a node frees meanwhile. It may be called again."""
+
+    def is_full():
+        with (disk / "filling").open("ab", buffering=0) as filling:
+            for size in (1 << 20, 4096):
+                with contextlib.suppress(OSError):
+                    while filling.write(b"\x5a" * size) == size:
+                        pass
+        return shutil.disk_usage(disk).free < 4096
+
+    wait_for(f"{disk} is full", is_full)

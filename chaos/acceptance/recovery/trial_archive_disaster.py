@@ -14,6 +14,7 @@ import os
 import random
 import shutil
 import sys
+from functools import partial
 
 import pytest
 from kit import LOCAL, Refused, cases, eventually, flip_bit, run_tercet, sizes_and_times, stop, tercet_says, wait_for, wait_for_each
@@ -303,6 +304,11 @@ def full(dir):
         cluster.receipts |= {one.key: (one.seq, one.chain_hash) for one in receipts}
         return True
 
+    def is_refusing(node, disk):
+        """A unit that was under way frees its part of the log, so the disk is filled again."""
+        fill(disk)
+        return any("DISK_FULL" in warning for warning in node.status().warnings)
+
     with cluster:
         cluster.start()
         eventually(lambda: cluster["a1"].client.create_journal("j"))
@@ -314,9 +320,8 @@ def full(dir):
         for disk in disks:
             fill(disk)
         cluster.leader().command("archive", "cut")
-        for node in cluster:
-            full_here = f"{node.name} refuses appends"
-            wait_for(full_here, lambda node=node: any("DISK_FULL" in warning for warning in node.status().warnings))
+        for node, disk in zip(cluster, disks, strict=True):
+            wait_for(f"{node.name} refuses appends", partial(is_refusing, node, disk))
         cluster["a2"].kill()
         start(cluster["a2"])
         assert len(cluster.running()) == len(disks)
