@@ -203,13 +203,19 @@ def table(header: list[str], rows: Iterable[list[str]]) -> str:
     return "\n".join([lines[0], "|---" * len(header) + "|", *lines[1:]])
 
 
+def has_sha_instructions() -> bool:
+    """Whether this processor computes SHA-256 in hardware: x86 calls that feature `sha_ni`, and Arm `sha2`."""
+    return not {"sha_ni", "sha2"}.isdisjoint(Path("/proc/cpuinfo").read_text().split())
+
+
 def machine(measured: Measurements) -> str:
     report = measured["cluster"]
     host = report["machine"]
     stolen = [int(share) for result in measured.results.values() for warning in result["warnings"] for share in STOLEN.findall(warning)]
     return (
         f"Measured on {measured.results['cluster']['date']} with {measured.version}. Five nodes and the load share {host['cores']} cores "
-        f"of {host['cpu']}, {host['memory_bytes'] / (1 << 30):.0f} GiB of memory and one disk ({report['disk']}), under Linux {host['kernel']}."
+        f"of {host['cpu']}, {host['memory_bytes'] / (1 << 30):.0f} GiB of memory and one disk ({report['disk']}), under Linux {host['kernel']}. "
+        f"The processor has {'' if has_sha_instructions() else 'no '}SHA-256 instructions."
     ) + (f" The hypervisor took up to {max(stolen)} % of the CPU, and its pauses are in the p99." if stolen else "")
 
 
