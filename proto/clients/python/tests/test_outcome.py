@@ -5,7 +5,7 @@ import unittest
 import tercet.v1 as v1
 
 import tercet
-from tercet._attempts import Attempts, classify_answer
+from tercet._attempts import Attempts, Failure, Kind, classify_answer
 from tercet._outcome import settle
 
 DATE = "2026-01-05"
@@ -75,6 +75,15 @@ class Outcomes(unittest.TestCase):
         attempts = Attempts(True)
         attempts.note("a", classify_answer("UNAVAILABLE", "", "", {}))
         self.assertIsInstance(attempts.note("a", duplicate), tercet.OutcomeUnknown)
+
+    def test_the_deadline_hides_neither_an_earlier_cause_nor_a_lost_write(self):
+        attempts = Attempts(True)
+        attempts.note("a", Failure(Kind.NOT_SENT, "wrong certificate"))
+        attempts.note_late("a", Failure(Kind.NOT_SENT, "deadline"))
+        attempts.note_late("b", Failure(Kind.NOT_SENT, "deadline"))
+        self.assertEqual(str(attempts.give_up()), "no node has answered: a: wrong certificate; b: deadline")
+        attempts.note_late("a", Failure(Kind.LOST, "deadline"))
+        self.assertIsInstance(attempts.give_up(), tercet.OutcomeUnknown)
 
     def test_a_post_is_the_same_from_the_appended_and_the_stored_entry(self):
         # The worked example of WIRE.md.

@@ -95,6 +95,10 @@ class Attempts:
             self._in_doubt = True
         return None
 
+    def note_late(self, endpoint: str, failure: Failure) -> TercetError | None:
+        """As `note`, after the call's deadline. A connection that the deadline has cut short does not hide why an earlier attempt failed."""
+        return None if failure.kind is Kind.NOT_SENT and endpoint in self._texts else self.note(endpoint, failure)
+
     def give_up(self) -> TercetError:
         """The error of a call that makes no further attempt."""
         story = "; ".join(f"{endpoint}: {text}" for endpoint, text in self._texts.items())

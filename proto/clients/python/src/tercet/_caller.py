@@ -159,7 +159,8 @@ class Caller:
                 stays = failure.is_final or reason is Reason.DAY_NOT_READY
                 if not stays:
                     self.router.leave(node, is_silent=failure.refusal is None)
-                error = attempts.note(node.endpoint, failure)
+                note = attempts.note if time.monotonic() < deadline else attempts.note_late
+                error = note(node.endpoint, failure)
                 if error is not None:
                     raise error from None
             pause, step = step * random.uniform(0.5, 1), min(step * 2, LONGEST_PAUSE)

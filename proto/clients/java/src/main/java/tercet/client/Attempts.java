@@ -40,6 +40,11 @@ final class Attempts {
     }
   }
 
+  /** As {@link #note}, after the call's deadline. A connection that the deadline has cut short does not hide why an earlier attempt failed. */
+  TercetException noteLate(String endpoint, Failure failure) {
+    return failure.kind == Failure.Kind.NOT_SENT && texts.containsKey(endpoint) ? null : note(endpoint, failure);
+  }
+
   /** The error of a call that makes no further attempt. */
   TercetException giveUp() {
     String story = String.join("; ", texts.values());

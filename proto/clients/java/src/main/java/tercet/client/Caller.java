@@ -384,7 +384,7 @@ final class Caller {
 
     private synchronized TercetException note(Node node, Failure failure) {
       isInAttempt = false;
-      return attempts.note(node.endpoint, failure);
+      return endsAt - System.nanoTime() > 0 ? attempts.note(node.endpoint, failure) : attempts.noteLate(node.endpoint, failure);
     }
 
     private void probe(Node node) {

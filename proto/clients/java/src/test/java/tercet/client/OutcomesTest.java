@@ -79,6 +79,17 @@ class OutcomesTest {
   }
 
   @Test
+  void theDeadlineHidesNeitherAnEarlierCauseNorALostWrite() {
+    Attempts attempts = new Attempts(true);
+    attempts.note("a", new Failure(Failure.Kind.NOT_SENT, "wrong certificate"));
+    attempts.noteLate("a", new Failure(Failure.Kind.NOT_SENT, "deadline"));
+    attempts.noteLate("b", new Failure(Failure.Kind.NOT_SENT, "deadline"));
+    assertEquals("no node has answered: a: wrong certificate; b: deadline", attempts.giveUp().getMessage());
+    attempts.noteLate("a", new Failure(Failure.Kind.LOST, "deadline"));
+    assertInstanceOf(OutcomeUnknown.class, attempts.giveUp());
+  }
+
+  @Test
   void aFutureHasItsResultBeforeItsCallbacksRun() {
     Outcome<String> answered = new Outcome<>();
     answered.thenRun(() -> {});
