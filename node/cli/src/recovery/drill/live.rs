@@ -488,19 +488,9 @@ impl<'r> Run<'r> {
             mark(imposed, "the fault is in force", "");
         }
         let heard = locked(&self.heard);
-        let first = |kind: &str, is_meant: fn(&v1::Event) -> bool| {
-            let since = heard.iter().filter(|heard| heard.at >= begun && heard.event.group == probe.group());
-            since.into_iter().find(|heard| heard.event.kind == kind && is_meant(&heard.event))
-        };
-        let names_leader = |event: &v1::Event| !event.message.contains("nobody");
-        for (found, what) in [
-            (first("election", |_| true), "first request for votes"),
-            (first("leader_changed", names_leader), "a leader is elected"),
-            (first("leader_ready", |_| true), "its first entry is placed"),
-        ] {
-            if let Some(heard) = found {
-                mark(heard.at, what, &heard.event.message);
-            }
+        let of_step = heard.iter().filter(|heard| heard.at >= begun && heard.event.group == probe.group());
+        for (heard, what) in first_election(&of_step.collect::<Vec<_>>()) {
+            mark(heard.at, what, &heard.event.message);
         }
         // Without a change of the leader, the longest gap is only the largest of many small ones.
         if let Some((_, end)) = gap.filter(|(from, to)| *to - *from > SERVED) {
@@ -526,6 +516,20 @@ impl<'r> Run<'r> {
     }
 }
 
+/// The stages of the first election among these events, each with its name in the timeline. The winner's request for votes may be
+/// missing, because a node reports only the first of each term. A request that is heard after the winner is therefore left out.
+fn first_election<'h>(events: &[&'h Heard]) -> Vec<(&'h Heard, &'static str)> {
+    let names_leader =
+        |heard: &&Heard| heard.event.kind == "leader_changed" && !heard.event.message.contains("nobody");
+    let (before, after) = events.split_at(events.iter().position(names_leader).unwrap_or(events.len()));
+    let stages = [
+        (before.iter().find(|heard| heard.event.kind == "election"), "first request for votes"),
+        (after.first(), "a leader is elected"),
+        (events.iter().find(|heard| heard.event.kind == "leader_ready"), "its first entry is placed"),
+    ];
+    stages.into_iter().filter_map(|(heard, what)| Some((*heard?, what))).collect()
+}
+
 /// Completes when an operator ends this process.
 pub(super) async fn interrupted() -> String {
     let mut ended = signal(SignalKind::terminate()).ok();
@@ -540,4 +544,36 @@ pub(super) async fn interrupted() -> String {
         _ = terminated => {}
     }
     "it was interrupted".into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeline_shows_no_request_for_votes_after_the_winner() {
+        let at = Instant::now();
+        let hear = |message: &str| {
+            let kind = match &message[..3] {
+                "ask" => "election",
+                "put" => "leader_ready",
+                _ => "leader_changed",
+            };
+            Heard {
+                at,
+                event: v1::Event { kind: kind.into(), message: message.into(), ..Default::default() },
+            }
+        };
+        for (story, expected) in [
+            ("nobody ask2 ask3 won3 put3 ask4 won4 put4", "ask2 won3 put3"),
+            ("won3 ask4 put3", "won3 put3"),
+            ("nobody ask2", "ask2"),
+            ("nobody", ""),
+        ] {
+            let events: Vec<Heard> = story.split(' ').map(hear).collect();
+            let stages = first_election(&Vec::from_iter(&events));
+            let shown: Vec<&str> = stages.iter().map(|(heard, _)| heard.event.message.as_str()).collect();
+            assert_eq!(shown.join(" "), expected, "{story}");
+        }
+    }
 }

@@ -29,6 +29,10 @@ use tercet_ledger::access::{Act, Table};
 /// How long a node may take to say what a takeover by it would do.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
 
+const START_NODE: &str = "start the node";
+const AWAIT_DRILL: &str = "wait until the other drill has ended, or end its faults with `tercet drill heal`";
+const ALLOW_DRILLS: &str = "allow drills in its topology file: [drills] allow = true";
+
 /// Whether payments are safe, and what the members have said.
 ///
 /// # Errors
@@ -153,19 +157,21 @@ fn nodes(drill: &Drill, views: &[NodeView]) -> Check {
         drill.mode == Mode::Live && drill.steps.iter().filter_map(lines_of).any(|lines| hits(&lines))
     };
     let trouble = |view: &NodeView| match &view.status {
-        Err(why) => Some(format!("{}: {why}", view.info.name)),
-        Ok(status) if !status.fault.is_empty() => Some(format!("{}: {}", view.info.name, status.fault)),
+        Err(why) => Some((format!("{}: {why}", view.info.name), START_NODE)),
+        Ok(status) if !status.fault.is_empty() => {
+            Some((format!("{}: {}", view.info.name, status.fault), AWAIT_DRILL))
+        }
         Ok(status) if is_hit(view) && !status.allows_drills => {
-            Some(format!("{} does not allow drills", view.info.name))
+            Some((format!("{} does not allow drills", view.info.name), ALLOW_DRILLS))
         }
         Ok(_) => None,
     };
-    let troubles: Vec<String> = views.iter().filter_map(trouble).collect();
+    let (troubles, remedies): (Vec<String>, Vec<&str>) = views.iter().filter_map(trouble).unzip();
     Check {
         what: "nodes".into(),
         found: if troubles.is_empty() { Ok("all are up".into()) } else { Err(troubles.join("; ")) },
         why: "with a node missing, a drill can become an outage",
-        mend: "start the node; allow drills in its topology file: [drills] allow = true",
+        mend: remedies.first().copied().unwrap_or(START_NODE),
     }
 }
 
@@ -472,6 +478,26 @@ mod tests {
                      steps = [{ do = 'fault', kind = 'cut', zone = '@leader', for = '1s' }]";
         let found = nodes(&drill.parse().expect("a drill"), &cluster("Lffff")).found;
         assert_eq!(found.expect_err("drills are not allowed").matches("does not allow").count(), 5);
+    }
+
+    #[test]
+    fn the_advice_about_a_node_fits_its_trouble() {
+        let drill = "name = 'n'\nmode = 'live'\ntargets = { rto = '1s' }\n\
+                     steps = [{ do = 'fault', kind = 'cut', zone = 'a', for = '1s' }]";
+        let drill = drill.parse().expect("a drill");
+        for (letters, allows_drills, fault, advice) in [
+            ("Lfffx", true, "", "start the node"),
+            ("Lffff", true, "a drill has made the lines to c1 cut", "wait until the other drill"),
+            ("Lffff", false, "", "allow drills"),
+        ] {
+            let mut views = cluster(letters);
+            for status in views.iter_mut().flat_map(|view| &mut view.status) {
+                status.allows_drills = allows_drills;
+                status.fault = fault.into();
+            }
+            let check = nodes(&drill, &views);
+            assert!(!check.is_fine() && check.mend.starts_with(advice), "{:?}: {}", check.found, check.mend);
+        }
     }
 
     #[test]
