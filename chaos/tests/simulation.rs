@@ -56,6 +56,17 @@ fn equal_plans_give_equal_hashes_in_processes_of_their_own() {
     assert_eq!(hashes.len(), 3, "every seed goes its own way");
 }
 
+/// A new leader keeps its term while slow voters store their votes for it. This seed's episode loses zone a when every flush takes 500 ms.
+#[test]
+fn a_failover_on_slow_disks_meets_its_bound() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let plan = Plan { faults: Vec::new(), faulty_ms: 1_000, takeover: None, ..Plan::of_seed(880) };
+    let file = dir.path().join("slow.toml");
+    std::fs::write(&file, plan.text().expect("a plan is TOML")).expect("a writable directory");
+    let ran = replay(&file);
+    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+}
+
 #[test]
 fn what_rot_takes_comes_back_from_the_other_nodes() {
     let dir = tempfile::tempdir().expect("a temporary directory");

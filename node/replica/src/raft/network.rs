@@ -295,7 +295,7 @@ impl Network {
         let last = log_id_from_wire(answer.last);
         if answer.granted && !pre_vote {
             let term = rpc.vote.leader_id.term;
-            self.gate.vote_took(term, began.elapsed());
+            self.gate.vote_took(term, expected_vote_time(began.elapsed(), self.log.flush_time()));
             self.voters_ends.note(self.target, term, last);
             if let Some(header) = &answer.header {
                 self.gate.voted_for_this(self.target, header.incarnation, term);
@@ -303,6 +303,14 @@ impl Network {
         }
         Ok(VoteResponse::new(vote, last, answer.granted))
     }
+}
+
+/// How long a voter is expected to need for its next vote. One measured vote can be quick by chance, and the next one queues behind entries
+/// and other groups. So this node's own flushes set a minimum, as far as they are those of a slow disk and not of a stalled one.
+fn expected_vote_time(measured: Duration, own_flush: Duration) -> Duration {
+    const FLUSHES: u32 = 3;
+    const FLUSH_MAX: Duration = Duration::from_secs(1);
+    measured.max(own_flush.min(FLUSH_MAX) * FLUSHES)
 }
 
 impl openraft::network::NetBackoff<TypeConfig> for Network {
