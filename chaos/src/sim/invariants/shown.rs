@@ -14,11 +14,31 @@ use super::electorates::{Disks, Electorates, holders};
 /// How long nodes may still show entries by a degraded regime that has ended, because they learn of its end one after the other.
 const LINGERS: Duration = Duration::from_secs(5);
 
+/// What was seen of degraded regimes. Nodes that answer no reads are not watched, so a regime counts until its end is seen.
+#[derive(Default)]
+struct Degradation {
+    /// The index of the newest record that began one, unless a node has been seen beyond its end.
+    open_since: Option<u64>,
+    /// When a regime was last seen in force, or first seen to have ended.
+    seen: Option<Instant>,
+}
+
+impl Degradation {
+    /// Notes the regime of a node that shows its log up to `index`. Returns whether a node may show `city` entries as `geo` now.
+    fn observe(&mut self, degraded_since: Option<u64>, index: u64) -> bool {
+        self.open_since = self.open_since.max(degraded_since);
+        if degraded_since.is_some() || self.open_since.take_if(|since| index >= *since).is_some() {
+            self.seen = Some(Instant::now());
+        }
+        self.seen.is_some_and(|at| at.elapsed() <= LINGERS)
+    }
+}
+
 /// How far each node has shown its log.
 #[derive(Default)]
 pub(super) struct Shown {
     by_node: BTreeMap<u64, Watermarks>,
-    degraded: Option<Instant>,
+    degradation: Degradation,
     /// The last entry that became `city` in such a time. It stays shown, wherever it is.
     as_city_up_to: u64,
     /// By class and term, the last entry that was placed when a node showed it. A slow node may show it after the group has ceased to be alone.
@@ -40,10 +60,7 @@ impl Shown {
         disks: &Disks,
         electorates: &Electorates,
     ) -> Result<(), String> {
-        if placed.degraded_since().is_some() {
-            self.degraded = Some(Instant::now());
-        }
-        let as_city = self.degraded.is_some_and(|at| at.elapsed() <= LINGERS);
+        let as_city = self.degradation.observe(placed.degraded_since(), visible.city);
         let before = self.by_node.insert(node, visible).unwrap_or_default();
         for class in Class::ALL {
             let (index, before) = (visible.of(class), before.of(class));
@@ -70,5 +87,27 @@ impl Shown {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_degraded_regime_lingers_from_when_its_end_is_seen() {
+        let mut degradation = Degradation::default();
+        // seconds since the last look, the node's regime, how far it shows, whether `city` may be shown as `geo`
+        for (pause, since, index, expected) in [
+            (0, None, 5, false),
+            (0, Some(10), 12, true),
+            (60, None, 9, false),
+            (0, None, 20, true),
+            (5, None, 21, true),
+            (1, None, 22, false),
+        ] {
+            tokio::time::advance(Duration::from_secs(pause)).await;
+            assert_eq!(degradation.observe(since, index), expected, "at {index}");
+        }
     }
 }
