@@ -54,20 +54,23 @@ impl Standings {
         }
     }
 
-    /// Reports every change, as long as the node runs.
-    pub async fn follow(self) {
-        let Some(mut slot) = self.replica.groups.follow(self.group) else { return };
+    /// Reports every change from this call on, however late the task first runs, as long as the node runs.
+    pub fn follow(self) -> impl Future<Output = ()> {
         // The identity of the running group, because a takeover starts another one.
         let running = |standing: &Standing| match standing {
             Standing::Running(group) => Some(Arc::as_ptr(group) as usize),
             Standing::Quarantined(_) | Standing::Held(_) => None,
         };
-        let mut runs = running(&slot.borrow_and_update());
-        while slot.changed().await.is_ok() {
-            let now = running(&slot.borrow_and_update());
-            // A repair reports its progress again and again; only a change of the running group counts.
-            if now != std::mem::replace(&mut runs, now) {
-                self.tell();
+        let mut slot = self.replica.groups.follow(self.group);
+        let mut runs = slot.as_mut().and_then(|slot| running(&slot.borrow_and_update()));
+        async move {
+            let Some(mut slot) = slot else { return };
+            while slot.changed().await.is_ok() {
+                let now = running(&slot.borrow_and_update());
+                // A repair reports its progress again and again; only a change of the running group counts.
+                if now != std::mem::replace(&mut runs, now) {
+                    self.tell();
+                }
             }
         }
     }
