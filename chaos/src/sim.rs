@@ -16,6 +16,7 @@
 mod archive;
 pub mod archive_plan;
 mod auditor;
+mod bulk;
 pub mod carrier;
 mod clearing;
 pub mod client;

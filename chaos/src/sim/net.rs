@@ -32,6 +32,7 @@ use tercet_replica::turns::Turns;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::bulk::Bulk;
 use super::trace::Trace;
 
 /// Stands for all clients, as the end of a link.
@@ -99,6 +100,7 @@ struct State {
     remote_bytes_per_s: Option<u64>,
     /// The queue of large appends at each node's port for clients.
     turns: BTreeMap<u64, Arc<Turns>>,
+    bulk: Bulk,
 }
 
 impl State {
@@ -147,6 +149,7 @@ impl Net {
             withheld: None,
             remote_bytes_per_s: None,
             turns: BTreeMap::new(),
+            bulk: Bulk::default(),
         };
         Self(Arc::new(Inner {
             state: Mutex::new(state),
@@ -227,6 +230,11 @@ impl Net {
     pub(super) fn steady(&self) -> Steady<'_> {
         self.state().is_steady = true;
         Steady(self)
+    }
+
+    /// By how much the proposals that the network has lately carried may lengthen a lease.
+    pub(super) fn lease_extension(&self) -> Duration {
+        self.state().bulk.lease_extension()
     }
 
     /// The end of the last random retransmission or reset between these nodes.

@@ -161,7 +161,8 @@ pub(super) async fn demand(prober: &Prober, nodes: &[u64], not_before: Option<In
     let began = Instant::now();
     let not_before = not_before.filter(|at| *at > began);
     let bounds = voter_bounds(cluster, nodes);
-    let with_election = bounds.values().copied().max().unwrap_or(FAILOVER);
+    let with_election =
+        bounds.values().copied().max().unwrap_or(FAILOVER) + cluster.common.net.lease_extension();
     let leaders = settled_leaders(cluster, nodes).filter(|_| not_before.is_none());
     let without_election = leaders.and_then(|leaders| bound_under(cluster, &leaders, &bounds));
     let slowest_flush = bounds.keys().map(|id| mean_flush(cluster, *id)).max().unwrap_or_default();

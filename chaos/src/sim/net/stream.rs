@@ -71,6 +71,10 @@ impl Net {
 trait Named {
     /// Its size on the line.
     fn bytes(&self) -> usize;
+    /// The size of the largest proposal that it carries, whole or in part.
+    fn largest_proposal(&self) -> usize {
+        0
+    }
     /// Its name in the trace.
     fn name(&self) -> String;
 }
@@ -78,6 +82,10 @@ trait Named {
 impl Named for v1::PeerAppendRequest {
     fn bytes(&self) -> usize {
         self.encoded_len()
+    }
+
+    fn largest_proposal(&self) -> usize {
+        self.entries.iter().map(Message::encoded_len).fold(self.piece_of as usize, usize::max)
     }
 
     fn name(&self) -> String {
@@ -141,6 +149,7 @@ async fn pipe<T: Named>(
                     return;
                 }
                 net.trace().event(format_args!("{from}>{to} {}", message.name()));
+                net.state().bulk.note(message.largest_proposal());
                 if output.send(message).is_err() {
                     return;
                 }
