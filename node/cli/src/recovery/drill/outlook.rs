@@ -30,7 +30,7 @@ use tercet_ledger::access::{Act, Table};
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
 
 const START_NODE: &str = "start the node";
-const AWAIT_DRILL: &str = "wait until the other drill has ended, or end its faults with `tercet drill heal`";
+const AWAIT_DRILL: &str = "wait until the other drill has ended";
 const ALLOW_DRILLS: &str = "allow drills in its topology file: [drills] allow = true";
 
 /// Whether payments are safe, and what the members have said.
