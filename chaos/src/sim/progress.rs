@@ -132,6 +132,12 @@ fn is_lost(cluster: &Cluster, id: u64, nodes: &[u64]) -> bool {
         || nodes.iter().all(|other| net.is_cut(id, *other) && net.is_cut(*other, id))
 }
 
+/// Whether a node is missing from `nodes`, and they cannot all see its connections close. Only then do they wait for a lease to end.
+fn is_lost_silently(cluster: &Cluster, id: u64, nodes: &[u64]) -> bool {
+    let is_up = cluster.node(id).is_some_and(|node| node.is_up());
+    !nodes.contains(&id) && (is_up || nodes.iter().any(|other| !cluster.common.net.is_clear(id, *other)))
+}
+
 /// Each group's leader. None if an election is due: a leader is not among `nodes`, or another of them is preferred.
 fn settled_leaders(cluster: &Cluster, nodes: &[u64]) -> Option<Vec<u64>> {
     let topology = &cluster.common.topology;
@@ -161,8 +167,10 @@ pub(super) async fn demand(prober: &Prober, nodes: &[u64], not_before: Option<In
     let began = Instant::now();
     let not_before = not_before.filter(|at| *at > began);
     let bounds = voter_bounds(cluster, nodes);
-    let with_election =
-        bounds.values().copied().max().unwrap_or(FAILOVER) + cluster.common.net.lease_extension();
+    let mut with_election = bounds.values().copied().max().unwrap_or(FAILOVER);
+    if cluster.ids().any(|id| is_lost_silently(cluster, id, nodes)) {
+        with_election += cluster.common.net.lease_extension();
+    }
     let leaders = settled_leaders(cluster, nodes).filter(|_| not_before.is_none());
     let without_election = leaders.and_then(|leaders| bound_under(cluster, &leaders, &bounds));
     let slowest_flush = bounds.keys().map(|id| mean_flush(cluster, *id)).max().unwrap_or_default();
