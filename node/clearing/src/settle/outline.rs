@@ -6,16 +6,17 @@ use std::collections::BTreeSet;
 
 use prost::Message as _;
 use tercet_proto::limits::{MAX_REFERENCE_CHARS, MAX_RESPONSE_BYTES};
+use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
 
-use super::books::{Books, name_of, participant_of, stage_in};
+use super::books::{Books, name_of, participant_of, refused, settlement_in, stage_in};
 use super::doubts::of_final;
 use super::exposure::Exposure;
 use super::findings::{Cause, Findings, List, doubt_of};
 use super::order::Order;
-use super::place::{Conditions, may_stay_in_city};
+use super::place::{Attempts, Conditions, may_stay_in_city};
 use super::plan::{Nets, credit_of};
 use super::record::Record;
 use super::restored::add_risk_of_restore;
@@ -28,6 +29,14 @@ use crate::{geo, once};
 
 /// Answers PlanSettlement.
 pub async fn outline(
+    context: Context<'_>,
+    request: &v1::PlanSettlementRequest,
+) -> Result<v1::SettlementPlan, Failure> {
+    let attempts = Attempts::new(context);
+    attempts.run(|| attempt(attempts.context(), request)).await
+}
+
+async fn attempt(
     context: Context<'_>,
     request: &v1::PlanSettlementRequest,
 ) -> Result<v1::SettlementPlan, Failure> {
@@ -179,6 +188,8 @@ fn fit_into(mut plan: v1::SettlementPlan, bytes_max: usize) -> v1::SettlementPla
 }
 
 /// The entries of FINAL, under keys that are free. A key that is taken would be refused, or replay a FINAL that was retracted.
+///
+/// If this very FINAL has taken a key since the session was read, the plan is out of date. Under new keys it would be no replay.
 async fn final_entries(
     books: &Books<'_>,
     (currency, record): (&str, &Record),
@@ -188,9 +199,18 @@ async fn final_entries(
     let house = books.houses.first().map_or("", name_of);
     let mut entries =
         books.subject(currency).final_entries(nets, house, (reference, record.retractions().count()));
+    let mut is_renamed = false;
     for entry in &mut entries {
         if once::is_taken(books.client, &books.journal.name, &entry.key).await? {
             entry.key = format!("{}-{:016x}", entry.key, books.client.nonce());
+            is_renamed = true;
+        }
+    }
+    if is_renamed {
+        let now = books.client.session(&books.journal.name, books.session.number).await?;
+        if settlement_in(&now, currency) != settlement_in(&books.session, currency) {
+            let why = format!("the settlement of session {} has changed while it was planned", now.number);
+            return Err(refused(Reason::ConditionFailed, why));
         }
     }
     Ok(entries)
