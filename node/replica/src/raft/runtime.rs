@@ -209,6 +209,8 @@ pub async fn run_blocking<T: Send + 'static>(
 
 /// Like [`run_blocking`], on a thread that gets a core only when nothing else wants it. None: the work panicked, or there is no
 /// thread for it.
+///
+/// Do not use it in a node. On busy cores the thread can starve while it holds a lock that the node's other threads need.
 pub async fn run_idle<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     if current_scope().is_some() {
         return Some(work());

@@ -10,7 +10,7 @@ use tercet_storage::SegmentLog;
 use tercet_storage::archive::{Archive, ArchiveError, Progress, UnitJob};
 use tokio::time::{Instant, sleep};
 
-use crate::raft::runtime::{run_blocking, run_idle};
+use crate::raft::runtime::run_blocking;
 use crate::replica::Replica;
 
 /// Why a unit was not written.
@@ -36,7 +36,8 @@ impl Failure {
     }
 }
 
-/// How much of a core the steps may take.
+/// How much of a core the steps may take. They yield by pauses, and never by a lower priority: a starved thread keeps its locks, among
+/// them the kernel's lock on the process's memory map, and the whole node waits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pace {
     Full,
@@ -44,7 +45,7 @@ pub(super) enum Pace {
     Half,
     /// While the log is written, each step is followed by a pause of twice its length.
     Yielding,
-    /// What nothing else wants, and little while the log is written.
+    /// A twentieth of the time while the log is written.
     Idle,
 }
 
@@ -96,9 +97,7 @@ pub(super) async fn run(
         }
         let (state, log, began) = (owner.0.clone(), replica.log().clone(), Instant::now());
         let batch = log.durable_batch();
-        let work = move || step(&state, &log);
-        let stepped = if pace == Pace::Idle { run_idle(work).await } else { run_blocking(work).await.ok() };
-        if stepped.ok_or(Failure::Interrupted)?? {
+        if run_blocking(move || step(&state, &log)).await.map_err(|_| Failure::Interrupted)?? {
             return Ok(());
         }
         let rest = match pace {

@@ -91,8 +91,7 @@ impl Space {
         if self.is_short() { Codec::Zstd } else { Codec::Plain }
     }
 
-    /// The pause after a step of compression that took `took`. A low priority is not enough: on two busy cores, the steps still
-    /// get a sixth of the time.
+    /// The pause after a step of compression that took `took`. That time includes the wait for a core, so busy cores lengthen the pause.
     pub(super) fn idle_rest(self, took: Duration, was_log_written: bool) -> Duration {
         if was_log_written && !self.is_short() {
             took.saturating_mul(IDLE_REST_FACTOR).min(IDLE_REST_MAX)
