@@ -147,6 +147,10 @@ class Cluster:
         for line in self.line.values():
             vars(line).update(settings)
 
+    def wait_for_access_table(self):
+        """Waits until every running node uses an access table. `access apply` returns up to a second before they do."""
+        wait_for("the nodes use an access table", lambda: all("access_changed" in node.said() for node in self if node.is_running()))
+
     def raised(self):
         """Waits until a new cluster is at the level that its nodes speak, and every node knows."""
 
