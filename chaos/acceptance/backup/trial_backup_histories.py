@@ -95,7 +95,7 @@ def roles(dir):
         more = grant("svc/reader", "backup") + grant("human/auditor", "auditor")
         (dir / "access.toml").write_text(ACCESS + more + ALONE)
         assert node.command("access", "apply", str(dir / "access.toml"), certs="human-security")[0]
-        node.cluster.wait_for_access_table()
+        node.cluster.wait_for_first_access_table()
         cut(node)
         backup("run", "--once", "--certs", certs)
         forget = ["backup", "forget", "--store", backup.url, *endpoint(node)]

@@ -31,7 +31,7 @@ def story(dir, url, env):
         original.pki.client("human/security")
         (dir / "access.toml").write_text(ACCESS + ALONE)
         node.says("access", "apply", str(dir / "access.toml"), certs="human-security")
-        original.wait_for_access_table()
+        original.wait_for_first_access_table()
         backup = Backup(original, url, node, {**env, "TERCET_CERTS": str(certs)})
         backup.key = shutil.copy(backup.key, dir)
         for journal in JOURNALS:

@@ -250,7 +250,7 @@ def roles_and_a_takeover(dir):
         cluster.start_all("--calendar", str(dir / file)).whole().raised()
         desk.create("live", day(-1), "--sessions")
         desk("access", "apply", desk.write("access.toml", table + ALONE))
-        cluster.wait_for_access_table()
+        cluster.wait_for_first_access_table()
         desk.alarms("live", "cut_off_missed")
         assert "alarm: journal live" in desk("status", *timer).stdout and "journal live" not in desk("status", *bank).stdout
         wait_for("c1 has all", lambda: cluster["c1"].group().applied_index == cluster.leader().group().last_index)

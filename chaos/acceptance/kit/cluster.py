@@ -147,8 +147,8 @@ class Cluster:
         for line in self.line.values():
             vars(line).update(settings)
 
-    def wait_for_access_table(self):
-        """Waits until every running node uses an access table. `access apply` returns up to a second before they do."""
+    def wait_for_first_access_table(self):
+        """`access apply` returns up to a second before the nodes use the table. This wait does not notice a table that replaces another."""
         wait_for("the nodes use an access table", lambda: all("access_changed" in node.said() for node in self if node.is_running()))
 
     def raised(self):

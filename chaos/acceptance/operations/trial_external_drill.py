@@ -202,7 +202,7 @@ def yearly(dir):
         probe = '    { who = "human/li.wei", roles = ["clearing-operator"], journals = ["drill_probe"] },\n]\n'
         (dir / "access.toml").write_text(TABLE.removesuffix("]\n") + probe)
         people.succeeds("a1", "sun", "access", "apply", str(dir / "access.toml"))
-        cluster.wait_for_access_table()
+        cluster.wait_for_first_access_table()
         file = dir / "city-off.toml"
         file.write_text((ROOT / "node/drills/city-off.toml").read_text())
         wait_for("the drill could run", lambda: people.may("a1", "li.wei", "drill", "check", str(file))[0])

@@ -126,7 +126,7 @@ def trial(dir):
         cluster["a1"].client.append("j", ["before"])
         (dir / "access.toml").write_text(TABLE)
         people.succeeds("a1", "sun", "access", "apply", str(dir / "access.toml"))
-        cluster.wait_for_access_table()
+        cluster.wait_for_first_access_table()
         with_a_quorum(cluster, people)
         a_drill_is_no_switchover(cluster, people)
         an_empty_node_lets_nobody_in(cluster, people)
