@@ -288,6 +288,7 @@ async fn days_from_before_the_raise_are_read_after_it_and_leave_no_file_before()
     assert!(cluster.servers.keys().all(|name| !cluster.config(name).data_dir.join("days").exists()));
     let before = client.balances_at_one_seq("j", v1::Consistency::Linearizable).await.expect("balances");
     wait_for("the raise", || async { client.raise_level(0).await.ok() }).await;
+    cluster.until_all_know(tercet_node::level::SPOKEN).await;
     for date in &DATES[..3] {
         assert!(check_day(&client, &all, date).await.sessions.is_empty());
     }

@@ -182,7 +182,9 @@ async fn one_of_several_spellings_in_flight_is_booked_at_level_1() {
     assert!(refused.code == 3 && refused.stderr.contains("LEVEL_REFUSED"), "{refused:?}");
     assert!(refused.stderr.contains("`tercet level raise`"), "{refused:?}");
     wait_for("the raise", || async { client.raise_level(2).await.ok() }).await;
-    assert_eq!(tercet(&endpoint, create).await.code, 0);
+    cluster.until_all_know(2).await;
+    let created = tercet(&endpoint, create).await;
+    assert_eq!(created.code, 0, "{created:?}");
     let odd = v1::AppendRequest { journal: "strict".into(), ..request(vec![payment("k ", 1)]) };
     let refused = client.append(odd).await.expect_err("an odd key");
     assert_eq!(refused.refusal().map(|refusal| refusal.reason), Some(Reason::KeyInvalid));

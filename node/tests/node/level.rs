@@ -9,17 +9,6 @@ use tercet_proto::topology::GroupSettings;
 
 use crate::support::{Cluster, create_journal, payment, request, topology, wait_for};
 
-async fn until_all_know(cluster: &Cluster, level: u16) {
-    for name in cluster.servers.keys() {
-        wait_for(&format!("{name} knows of level {level} and of every node's version"), || async {
-            let known = cluster.client_of(name).topology().await.ok()?;
-            let are_registered = known.nodes.iter().all(|node| node.speaks == u32::from(SPOKEN));
-            (are_registered && known.level == u32::from(level)).then_some(())
-        })
-        .await;
-    }
-}
-
 async fn advises_a_raise(cluster: &Cluster) -> bool {
     let status = tokio::process::Command::new(env!("CARGO_BIN_EXE_tercet"))
         .args(["status", "--endpoint", &cluster.endpoint("a1")])
@@ -33,7 +22,7 @@ async fn advises_a_raise(cluster: &Cluster) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_raises_itself() {
     let cluster = Cluster::start().await;
-    until_all_know(&cluster, SPOKEN).await;
+    cluster.until_all_know(SPOKEN).await;
     assert!(!advises_a_raise(&cluster).await);
     cluster.stop().await;
 }
@@ -79,7 +68,7 @@ async fn a_new_cluster_raises_itself_although_leadership_moves_at_once() {
     topology.groups = vec![GroupSettings { id: 0, prefer: vec!["b".into(), "a".into()] }];
     topology.timing.leader_steady_ms = Some(1);
     let cluster = Cluster::start_with(topology).await;
-    until_all_know(&cluster, SPOKEN).await;
+    cluster.until_all_know(SPOKEN).await;
     cluster.stop().await;
 }
 
@@ -92,18 +81,18 @@ async fn a_cluster_formed_at_level_1_stays_there_until_it_is_raised() {
         cluster.servers.insert(name.clone(), server);
     }
     create_journal(&cluster.client()).await;
-    until_all_know(&cluster, FIRST).await;
+    cluster.until_all_know(FIRST).await;
     // Without the option, as after an upgrade.
     join_all(std::mem::take(&mut cluster.servers).into_values().map(Server::stop_with_all)).await;
     for name in &names {
         cluster.start_node(name).await;
     }
     cluster.client().append(request(vec![payment("k", 1)])).await.expect("an append");
-    until_all_know(&cluster, FIRST).await;
+    cluster.until_all_know(FIRST).await;
     assert!(advises_a_raise(&cluster).await);
     // Refused until the new starts are registered.
     let raised = wait_for("the raise", || async { cluster.client().raise_level(0).await.ok() }).await;
     assert_eq!(raised.level, u32::from(SPOKEN));
-    until_all_know(&cluster, SPOKEN).await;
+    cluster.until_all_know(SPOKEN).await;
     cluster.stop().await;
 }

@@ -10,6 +10,7 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+use tercet_node::level::SPOKEN;
 use tercet_node::server::{Server, ServerConfig};
 use tercet_proto::client::{Client, ClientOptions};
 use tercet_proto::topology::{DiskSetting, Topology};
@@ -86,6 +87,18 @@ impl Cluster {
         for voter in self.topology.voters() {
             wait_for(&format!("{} is registered", voter.name), || async {
                 self.status_of(&voter.name).await.filter(|status| status.warnings.is_empty())
+            })
+            .await;
+        }
+    }
+
+    /// Waits until every running node knows of `level`. A raise is answered as soon as the leader of group 0 has applied it.
+    pub async fn until_all_know(&self, level: u16) {
+        for name in self.servers.keys() {
+            wait_for(&format!("{name} knows of level {level} and of every node's version"), || async {
+                let known = self.client_of(name).topology().await.ok()?;
+                let are_registered = known.nodes.iter().all(|node| node.speaks == u32::from(SPOKEN));
+                (are_registered && known.level == u32::from(level)).then_some(())
             })
             .await;
         }
