@@ -4,7 +4,7 @@ import contextlib
 import ctypes
 import shutil
 
-from kit import wait_for
+from kit import wait_for, wait_for_each
 
 # Two segments, the ballast, and what has to be free for that.
 DISK_MIB = 160
@@ -29,3 +29,11 @@ def fill(disk):
         return shutil.disk_usage(disk).free < 4096
 
     wait_for(f"{disk} is full", is_full)
+
+
+def wait_until_noticed(nodes):
+    """Waits until these nodes warn of their full disks.
+
+    An append is no way to ask: one that comes too early enters the log, and its key then gets OUTCOME_UNKNOWN in place of DISK_FULL.
+    """
+    wait_for_each(nodes, "warns of its full disk", lambda node: (s := node.status()) and any("DISK_FULL" in one for one in s.warnings))

@@ -10,7 +10,7 @@ import shutil
 
 import pytest
 from kit import CITY, INSIDE, NEAR_RTT_MS, Cluster, enter_namespace, free_port, reason_of, skip_part, wait_for
-from kit.disks import fill, mount
+from kit.disks import fill, mount, wait_until_noticed
 from kit.takeover import take_over
 
 
@@ -51,6 +51,7 @@ def full_disk(cluster, disk):
     cluster.kill(*CITY)
     take_over(remote)
     if disk:
+        wait_until_noticed([remote])
         wait_for("appends are refused", lambda: reason_of(lambda: remote.client.append("j", ["full"])) == "DISK_FULL")
         (disk / "filling").unlink()
     wait_for("appends are taken", lambda: reason_of(lambda: remote.client.append("j", ["alone"])) is None)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from kit import Cluster, Node, enter_namespace, reason_of, skip, wait_for, wait_for_each
+from kit.disks import wait_until_noticed
 
 DISK_MIB = 1024
 
@@ -43,6 +44,7 @@ def on(disk: Path, dir: Path) -> None:
         cluster["b1"].client.append("j", ["first"])
         wait_for_each(cluster, "has its ballast", lambda node: (node.dir / "BALLAST").exists())
         fill(disk)
+        wait_until_noticed(cluster)
         wait_for("DISK_FULL", lambda: reason_of(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL")
         for _ in range(2):
             old = cluster.leader()

@@ -6,7 +6,7 @@ Each node's directory is a small file system of its own, in a namespace of the t
 from pathlib import Path
 
 from kit import Cluster, enter_namespace, reason_of, skip, wait_for, wait_for_each
-from kit.disks import fill, mount
+from kit.disks import fill, mount, wait_until_noticed
 
 
 def trial(dir):
@@ -24,6 +24,7 @@ def trial(dir):
 
         for disk in disks.values():
             fill(disk)
+        wait_until_noticed(cluster)
         wait_for(
             "appends are refused for want of room",
             lambda: reason_of(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL",
