@@ -12,6 +12,7 @@ import pytest
 from kit import LONG_RTT_MS, Client, Cluster, Refused, eventually, expect_refusal
 
 CALLERS, ENTRIES, PAYLOAD = 18, 16, b"x" * 60_000
+ROUNDS = 5
 SHED = "wait for their turn"
 
 
@@ -47,17 +48,20 @@ def trial(dir: Path) -> str:
         leader = cluster.leader()
         eventually(lambda: leader.client.create_journal("j"))
         results: list[tuple[str, int | str]] = []
-        for node in (leader, cluster.followers()[0]):
-            with ThreadPoolExecutor(CALLERS) as pool:
-                running = [pool.submit(caller, node, number) for number in range(CALLERS)]
-                while not all(one.done() for one in running):
-                    key = f"single-{len(results)}"
-                    results.append((key, node.client.append("j", [key], timeout=120)[0].seq))
-                results += [result for one in running for result in one.result()]
+        # On a busy machine the callers of one round may be too slow to reach the limit.
+        for first in range(0, ROUNDS * CALLERS, CALLERS):
+            for node in (leader, cluster.followers()[0]):
+                with ThreadPoolExecutor(CALLERS) as pool:
+                    running = [pool.submit(caller, node, number) for number in range(first, first + CALLERS)]
+                    while not all(one.done() for one in running):
+                        key = f"single-{len(results)}"
+                        results.append((key, node.client.append("j", [key], timeout=120)[0].seq))
+                    results += [result for one in running for result in one.result()]
+            if shed := sum(SHED in str(said) for _, said in results):
+                break
         stored = {one.entry.key: one.seq for one in leader.client.read("j", timeout=120)}
         for key, said in results:
             assert stored.get(key) == (said if isinstance(said, int) else None), (key, said, stored.get(key))
-        shed = sum(SHED in str(said) for _, said in results)
         assert shed, f"nothing was shed: {results}"
         broken = large(leader.client, "broken").SerializeToString()[:-1]
         expect_refusal(lambda: leader.client.call("Append", broken), "REQUEST_MALFORMED")
