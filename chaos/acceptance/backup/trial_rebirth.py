@@ -269,6 +269,7 @@ def access(dir: Path) -> None:
         joining.start("--join")
         leader.insist("member", "add", joining.name)
         caught_up(joining, leader)
+        wait_for("the new node uses the access table", lambda: "access table is version" in joining.said())
         assert joining.said().count("access table is version") == 1, joining.said()
         # The audit goes on in the same chain.
         ask(leader, "audit", "verify", "--certs", copy.pki.client("human/auditor"))
