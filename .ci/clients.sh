@@ -1,7 +1,12 @@
 # shellcheck shell=bash disable=SC2154 # $scratch, $python and $chaos are those of lib.sh.
 # The clients in proto/clients, for .ci/run and .ci/release: their tools, their builds, their pages, and the conformance suite.
 
-clients=$PWD/proto/clients
+# use_tree FOLDER: this stage takes the pages, the clients and the sample files from there.
+use_tree() {
+    tree=$1
+    clients=$tree/proto/clients
+}
+use_tree "$PWD"
 
 # The packages that a client's page tells its reader to install.
 packages_of() {
@@ -64,54 +69,17 @@ python_client_versions() {
     done
 }
 
-# released_cases COMMIT: the flags for the cases of the conformance suite that the clients of this commit were released with.
+# The flags for the cases of the conformance suite that the clients of $tree were released with. Later cases may ask for more.
 released_cases() {
-    printf -- '--case=%s\n' calls lost-answer time-out refusal-after-loss bare-status former-epoch concurrent-answers concurrent-links \
-        killed-leader silent-zone broken-tail renewed-certificate takeover
-    [ "$1" = d48d819 ] || printf -- '--case=%s\n' foreign-answer slow-callbacks
-}
-
-# unpack_clients COMMIT: puts its folder proto into $scratch/clients-COMMIT. If the history lacks it, it skips and returns 1.
-unpack_clients() {
-    if ! git cat-file -e "$1^{commit}" 2> /dev/null; then
-        skip "the clients of $1: the git history lacks it"
-        return 1
-    fi
-    mkdir "$scratch/clients-$1"
-    git archive "$1" proto | tar -x -C "$scratch/clients-$1" || fail "$1 cannot be unpacked"
-}
-
-# released_python_client COMMIT: the client of this commit passes the conformance suite against today's nodes.
-released_python_client() {
-    local cases source=$scratch/clients-$1
-    unpack_clients "$1" || return 0
-    "$python" -m pip -q --disable-pip-version-check install --no-deps --target "$source/site" "$source/proto/clients/python"
-    mapfile -t cases < <(released_cases "$1")
-    PYTHONPATH=$source/site suite "python-$1" 0 "${cases[@]}" -- "$python" "$source/proto/clients/python/adapter.py"
-}
-
-# released_java_client COMMIT: the same for Java.
-released_java_client() {
-    local cases source=$scratch/clients-$1
-    unpack_clients "$1" || return 0
-    build_java_in "$source/proto/clients/java" -DskipTests package
-    mapfile -t cases < <(released_cases "$1")
-    suite "java-$1" 0 "${cases[@]}" -- "$source/proto/clients/java/run" -XX:TieredStopAtLevel=1 Adapter
-    combines "java-$1"
+    # shellcheck disable=SC2016 # The backticks are Markdown.
+    sed -n '/^| case /,/^$/s/^| `\([a-z-]*\)`.*/--case=\1/p' "$tree/chaos/CLIENTS.md"
 }
 
 # build_java GOAL... runs Maven. Maven's own code runs once, so optimising it would cost more than it gains.
 build_java() {
-    build_java_in "$clients/java" "$@"
-}
-
-# build_java_in FOLDER GOAL...
-build_java_in() {
-    local folder=$1
-    shift
-    rm -rf "$folder/target"
+    rm -rf "$clients/java/target"
     MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC" \
-        mvn -B -o -Pdebian -Dmaven.repo.local=/usr/share/maven-repo -f "$folder" "$@" > "$scratch/maven.out" 2>&1 \
+        mvn -B -o -Pdebian -Dmaven.repo.local=/usr/share/maven-repo -f "$clients/java" "$@" > "$scratch/maven.out" 2>&1 \
         || { tail -60 "$scratch/maven.out"; exit 1; }
 }
 
@@ -136,9 +104,6 @@ build_flink_job() {
     if jar --list --file "$FLINK_JOB" | grep '\.class$' | grep -vE '^(tercet/flink/|OutflowByMinute)'; then
         fail "the source's jar has classes that a job may have, too"
     fi
-    CLASSPATH="$job/proto/clients/flink/target/classes:$FLINK_HOME/lib/*" "$job/proto/clients/java/run" \
-        "$clients/java/src/test/java/tercet/client/PublicItems.java" "$job/proto/clients/flink/target/classes" tercet.flink \
-        node/tests/fixtures flink.txt || fail "the source has lost public items of a release"
 }
 
 # suite NAME CODE [OPTION...] -- ADAPTER...: runs the conformance suite, which must end with this exit code.

@@ -1,8 +1,9 @@
 """Checks that the relative links of Markdown pages lead to a file, and their anchors to a heading.
 
-    python .ci/links.py PAGE...
+    python .ci/links.py FILE...
 
-Run it at the root of the repository. Anchors are made as GitHub makes them. Links to other hosts are not followed.
+Run it at the root of the repository. Anchors are made as GitHub makes them. Links to other hosts are not followed. In a file that is not
+Markdown, such as a program or an alert rule, each path of a page from the root of the repository counts as a link.
 """
 
 import functools
@@ -17,6 +18,7 @@ from markdown_it.token import Token
 
 HTML_LINK = re.compile(r"""\b(?:href|src)=["']([^"']*)""")
 HTML_ANCHOR = re.compile(r"""\b(?:id|name)=["']([^"']*)""")
+NAMED_PAGE = re.compile(r"(?:(?<![\w./-])|(?<=/doc/tercet/))(?:bench|chaos|docs|node|proto|storage)/[\w/-]+\.md(?:#[\w-]+)?")
 SOURCE_LINES = re.compile(r"L\d+(-L\d+)?")
 
 
@@ -32,6 +34,10 @@ def tokens(page: Path) -> list[tuple[int, Token]]:
 
 
 def links(page: Path) -> Iterator[tuple[int, str]]:
+    if page.suffix != ".md":
+        for line, text in enumerate(page.read_text(encoding="utf-8").splitlines(), 1):
+            yield from ((line, f"/{path}") for path in NAMED_PAGE.findall(text))
+        return
     for line, token in tokens(page):
         if token.type in ("link_open", "image"):
             yield line, str(token.attrs["href" if token.type == "link_open" else "src"])
@@ -80,7 +86,7 @@ def main(pages: list[Path]) -> int:
     root = Path.cwd().resolve()
     found = [(page, line, link) for page in pages for line, link in links(page)]
     broken = [f"{page}:{line}: {link}: {why}" for page, line, link in found if (why := why_broken(root, page, link))]
-    print(*broken, f"{len(found)} links in {len(pages)} pages, {len(broken)} broken", sep="\n")
+    print(*broken, f"{len(found)} links in {len(pages)} files, {len(broken)} broken", sep="\n")
     return 1 if broken else 0
 
 
