@@ -1,7 +1,8 @@
 """Runs the commands of tutorials against `tercet dev`, and checks that they print what the pages show.
 
 In a `console` block, a line that begins with `$ ` is a command. The lines below it are its standard output and standard error, and
-`[exit code N]` if it fails. A `python` block that begins with `# NAME.py` is saved as that file. Other blocks are not run.
+`[exit code N]` if it fails, also inside a pipeline. A `python` block that begins with `# NAME.py` is saved as that file. Other blocks
+are not run.
 
 Each page runs in a temporary directory, and needs a cluster on which it has not run before. Run this script with a Python that has
 the client installed, if a page uses the client.
@@ -32,13 +33,13 @@ TIMEOUT_SECONDS = 120
 
 
 class Terminal:
-    """A reader's shell. Its directory has the repository's `node` folder, for the sample files."""
+    """A reader's shell. Its directory has the `node` folder of the pages' tree, for the sample files."""
 
-    def __init__(self, folder: Path, tercet: Path, base_port: int) -> None:
-        self.folder, self.base_port = folder, base_port
-        (folder / "node").symlink_to(ROOT / "node")
+    def __init__(self, folder: Path, options: argparse.Namespace) -> None:
+        self.folder, self.base_port = folder, options.base_port
+        (folder / "node").symlink_to(options.tree.resolve(strict=True) / "node")
         (folder / "bin").mkdir()
-        (folder / "bin/tercet").symlink_to(tercet.resolve(strict=True))
+        (folder / "bin/tercet").symlink_to(options.tercet.resolve(strict=True))
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("TERCET_") and name != "RUST_LOG"} | {
             "PATH": os.pathsep.join([str(folder / "bin"), str(Path(sys.executable).parent), os.environ["PATH"]]),
             "TERCET_ENDPOINT": self.with_ports("127.0.0.1:7201"),
@@ -83,7 +84,7 @@ def comparable(page: str) -> list[str]:
     return HASH.sub(lambda found: f"HASH-{numbers.setdefault(found[0], len(numbers) + 1)}", TIME.sub("TIME", page)).splitlines()
 
 
-def check(page: Path, tercet: Path, base_port: int, update: bool) -> bool:
+def check(page: Path, options: argparse.Namespace) -> bool:
     shown = page.read_text(encoding="utf-8")
     count = sum(len(COMMAND.findall(content)) for language, content in BLOCK.findall(shown) if language == "console")
     if count == 0:
@@ -93,26 +94,27 @@ def check(page: Path, tercet: Path, base_port: int, update: bool) -> bool:
         print(f"{page} has a console block that would not be run: its fences must stand alone on their lines, without spaces")
         return False
     with tempfile.TemporaryDirectory() as folder:
-        actual = BLOCK.sub(Terminal(Path(folder), tercet, base_port).follow, shown)
+        actual = BLOCK.sub(Terminal(Path(folder), options).follow, shown)
     difference = list(difflib.unified_diff(comparable(shown), comparable(actual), str(page), "the actual output", lineterm=""))
     if not difference:
         print(f"{page}: the output is as shown (commands: {count})")
-    elif update:
+    elif options.update:
         page.write_text(actual, encoding="utf-8")
         print(*difference, f"{page} is updated: check that its text still fits the output", sep="\n")
     else:
         print(*difference, f'{page} shows other output. If the change is intended, see "Tutorials" in docs/contributors/testing.md.', sep="\n")
-    return update or not difference
+    return options.update or not difference
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("pages", type=Path, nargs="+", metavar="PAGE")
     parser.add_argument("--tercet", type=Path, default=ROOT / "target/debug/tercet", help="the program to run")
+    parser.add_argument("--tree", type=Path, default=ROOT, help="the checkout whose sample files the pages use")
     parser.add_argument("--base-port", type=int, default=DEFAULT_BASE_PORT, help="the --base-port of tercet dev")
     parser.add_argument("--update", action="store_true", help="write the actual output into the pages")
     options = parser.parse_args()
-    passed = [check(page, options.tercet, options.base_port, options.update) for page in options.pages]
+    passed = [check(page, options) for page in options.pages]
     return 0 if all(passed) else 1
 
 
