@@ -177,7 +177,7 @@ def measure_all(dir: Path, options: argparse.Namespace) -> str:
             for node in encrypted:
                 node.start("--key-file", str(key))
             encrypted.whole()
-            encrypted.raised()
+            encrypted.registered()
         bench = Bench(dir, plain, encrypted, key, options)
         for goal in options.entries:
             bench.at(goal)

@@ -48,14 +48,10 @@ def write_inboxes(dir: Path, counts: list[tuple[int, int]]) -> list[Inbox]:
     return inboxes
 
 
-def take_turn(dir: Path, program: Path, level: int | None, history: list[Inbox], works: dict[str, Inbox]) -> list[Cost]:
+def take_turn(dir: Path, program: Path, history: list[Inbox], works: dict[str, Inbox]) -> list[Cost]:
     """The cost of each work. The journal must grow by exactly the payments that it has not seen."""
     with Cluster(dir, rtt_ms=LONG_RTT_MS, start=False) as cluster:
-        for node in cluster:
-            node.start(*(("--form-level", str(level)) if level else ()), program=program)
-        cluster.whole()
-        if not level:
-            cluster.raised()
+        cluster.start(program=program)
         bench = Bench(cluster, dir, 0, 0, program)
         journal = bench.journal()
 
@@ -85,7 +81,7 @@ def compare(dir: Path, options: argparse.Namespace) -> str:
     turns: list[list[list[Cost]]] = [[], []]
     for number in range(options.rounds):
         for which in (number % 2, 1 - number % 2):
-            costs = take_turn(dir / "cluster", options.programs[which].resolve(), options.level, history, works)
+            costs = take_turn(dir / "cluster", options.programs[which].resolve(), history, works)
             turns[which].append(costs)
             print(f"round {number + 1}, {options.programs[which]}:", ", ".join(f"{cost.seconds:.2f} s" for cost in costs), flush=True)
 
@@ -111,7 +107,6 @@ if __name__ == "__main__":
     parser.add_argument("--days", type=int, default=30, help="that the journal has before it")
     parser.add_argument("--per-day", type=int, default=10_000, help="payments of each of those")
     parser.add_argument("--rounds", type=int, default=3, help="in each, both programs have a turn")
-    parser.add_argument("--level", type=int, help="holds the nodes at this level; otherwise each program has its highest")
     options = parser.parse_args()
     if min(options.payments, options.per_day, options.rounds) < 1 or options.days < 0 or not shutil.which("time"):
         parser.error("this needs payments, a round, and GNU time")

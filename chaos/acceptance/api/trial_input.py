@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import DAY, Cluster, Refused, Workers, eventually, expect_refusal, run_tercet, wait_for
+from kit import DAY, Cluster, Refused, Workers, eventually, run_tercet, wait_for
 
 HOLD, ACCOUNT, INTERNAL = 6, 9, 4
 
@@ -56,23 +56,11 @@ def across_a_failover(cluster: Any) -> None:
     cluster.whole([leader.name])
 
 
-def while_forming(cluster: Any) -> None:
-    """Until the last voter runs, a new cluster is at level 1, and every node says to try again."""
-    last, *others = reversed(list(cluster))
-    cluster.revive(*others)
-
-    def create(node: Any) -> Any:
-        request = node.client.type("CreateJournalRequest")(name="strict", business_date=DAY, plain_names=True)
-        request.currencies.add(code="CNY")
-        return node.client.call("CreateJournal", request)
-
-    for node in others:
-        wait_for("it answers", node.status)
-        expect_refusal(partial(create, node), "RECOVERING")
-    last.start()
-    assert eventually(lambda: create(others[0])).plain_names
-    cluster.whole()
-    assert streamed(others[0], "strict", ["k ", "k"]) == ["KEY_INVALID", ""]
+def in_a_strict_journal(node: Any) -> None:
+    request = node.client.type("CreateJournalRequest")(name="strict", business_date=DAY, plain_names=True)
+    request.currencies.add(code="CNY")
+    assert eventually(partial(node.client.call, "CreateJournal", request)).plain_names
+    assert streamed(node, "strict", ["k ", "k"]) == ["KEY_INVALID", ""]
 
 
 def listings(node: Any) -> None:
@@ -124,8 +112,8 @@ def listings(node: Any) -> None:
 @pytest.mark.long
 @pytest.mark.patient
 def trial(dir: Path) -> None:
-    with Cluster(dir, start=False) as cluster:
-        while_forming(cluster)
+    with Cluster(dir) as cluster:
+        in_a_strict_journal(cluster["b2"])
         # First, because it is about the first odd names that a group has.
         across_a_failover(cluster)
         in_one_stream(cluster)

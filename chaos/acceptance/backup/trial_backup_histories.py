@@ -18,7 +18,7 @@ from kit.takeover import lose_the_city
 
 def begin(cluster, journals, *flags):
     cluster.serve(*flags)
-    cluster.raised()
+    cluster.registered()
     for journal in journals:
         eventually(partial(cluster["a1"].client.create_journal, journal))
     return cluster["a1"], Backup(cluster, cluster.dir.parent / "store", cluster["a1"])

@@ -26,7 +26,7 @@ def story(dir, url, env):
     tercet("keys", "new", node_key)
     with Named(dir, "original", groups=2, tls=True) as original:
         original.serve("--key-file", node_key)
-        original.raised()
+        original.registered()
         node, certs = original["a1"], original.pki.client("svc/backup")
         original.pki.client("human/security")
         (dir / "access.toml").write_text(ACCESS + ALONE)
@@ -110,7 +110,7 @@ def story(dir, url, env):
 def damage(dir):
     with Named(dir, "damaged") as cluster:
         cluster.serve()
-        cluster.raised()
+        cluster.registered()
         node = cluster["a1"]
         backup = Backup(cluster, str(dir / "damaged-store"), node)
         eventually(partial(node.client.create_journal, "one"))
@@ -193,7 +193,7 @@ def hole(dir):
     """A block is lost on every node and in the store. That store and a new one both get a backup that restores."""
     with Named(dir, "holed") as cluster:
         cluster.serve()
-        cluster.raised()
+        cluster.registered()
         node = cluster["a1"]
         old, new = (Backup(cluster, str(dir / name), node) for name in ("old-store", "new-store"))
         eventually(partial(node.client.create_journal, "one"))

@@ -73,7 +73,7 @@ def trial(dir):
         node = cluster["a1"]
         old, new = (Backup(cluster, dir / name, node) for name in ("old", "new"))
         cluster.serve(*offload_flags(old))
-        cluster.raised()
+        cluster.registered()
         eventually(partial(node.client.create_journal, "one"))
         for unit in range(len(DAMAGE)):
             for entry in range(ENTRIES_PER_UNIT):

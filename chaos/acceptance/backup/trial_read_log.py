@@ -1,9 +1,9 @@
-"""The nodes' side of a backup: ReadLog through units, its audit, the backup's age, and level 1."""
+"""The nodes' side of a backup: ReadLog through units, its audit, and the backup's age."""
 
 import json
 
 import pytest
-from kit import ALONE, Client, Cluster, Pki, eventually, grant, reason_of, succeeded, wait_for
+from kit import ALONE, Client, Cluster, Pki, eventually, grant, reason_of, wait_for
 
 TABLE = (
     grant("svc/trial", "operator", "clearing-operator", journals=["*"])
@@ -28,20 +28,12 @@ def whole_log(client, last, max_bytes):
 
 @pytest.mark.long
 def trial(dir):
-    with Cluster(dir, tls=True, start=False) as cluster:
-        cluster.start_all("--form-level", "1").whole()
+    with Cluster(dir, tls=True) as cluster:
         a1, c1 = cluster["a1"], cluster["c1"]
         credentials = {who: Pki.credentials(cluster.pki.client(who)) for who in ("svc/backup", "human/auditor", "human/security")}
         backup = {node.name: Client(node.client_port, credentials=credentials["svc/backup"]) for node in cluster}
         (dir / "access.toml").write_text(TABLE)
-        apply = lambda: c1.command("access", "apply", str(dir / "access.toml"), certs="human-security")
-
-        is_done, said = apply()
-        assert not is_done and "LEVEL_REFUSED" in said and "role backup" in said, said
-        assert reason_of(lambda: backup["c1"].admin("ReadLog")) == "LEVEL_REFUSED"
-        wait_for("the raise", lambda: a1.command("level", "raise")[0])
-        cluster.raised()
-        succeeded(apply())
+        c1.says("access", "apply", str(dir / "access.toml"), certs="human-security")
         wait_for("the table is in force", lambda: all(reason_of(lambda n=n: n.client.admin("ReadLog")) == "PERMISSION_DENIED" for n in cluster))
 
         # Two units, and records after them.

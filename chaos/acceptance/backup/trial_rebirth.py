@@ -1,6 +1,6 @@
 """A restored cluster lives beside its original, and takes nothing from it but the journals.
 
-beside  A history that began at level 1 and has seen a takeover is restored through one entry, with some of the original's ids, names and
+beside  A history that has seen a takeover is restored through one entry, with some of the original's ids, names and
         addresses. Empty nodes join by replay and by a copy. Then the copy has a takeover of its own, and is restored in turn, encrypted.
 access  With TLS, the original's access table denies the id of the new leader. A node that replays it does not obey it.
 """
@@ -66,11 +66,10 @@ def unit_ids(node: Node) -> list[tuple[int, int, str]]:
 def history(original: Named) -> Any:
     """Leaves c1 alone in epoch 2. Returns the receipt of the last entry that is to be restored."""
     a1, c1 = original["a1"], original["c1"]
-    original.run_voters("--form-level", "1")
+    original.run_voters()
     for name, default_class in [("j", 0), ("far", GEO), ("days", 0)]:
         eventually(lambda name=name, default_class=default_class: a1.client.create_journal(name, default_class))
-    append(a1, "j", ["at level 1"])
-    a1.insist("level", "raise")
+    append(a1, "j", ["first"])
     a1.insist("policy", "set", "--geo", "adaptive", "--degrade-after-ms", "60000", "--budget-seconds", "600")
     append(a1, "days", ["paid"])
     hold = a1.client.entries("days", ["held"])
@@ -252,7 +251,6 @@ def access(dir: Path) -> None:
         original.run_voters()
         a1, pki = original["a1"], original.pki
         eventually(lambda: a1.client.create_journal("j"))
-        a1.insist("level", "raise")
         ask(a1, "access", "apply", table(original.dir, '[[denied]]\nwho = "node/2"\n'), "--certs", pki.client("human/security"))
         a1._client = Client(a1.client_port, credentials=Pki.credentials(pki.client("svc/clearing")))
         fill(a1)

@@ -6,7 +6,7 @@ Then the restored cluster offloads to a backup of its own in the same store, and
 import shutil
 
 import pytest
-from kit import Cluster, eventually, wait_for, wait_for_each
+from kit import Cluster, eventually, wait_for_each
 from kit.backups import PLANTED, Backup, cut, tercet
 from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
 
@@ -30,8 +30,6 @@ class Bank(Cluster):
         for node in self:
             node.start("--key-file", str(self.node_key), *offload)
         wait_for_each(self, "knows a leader", lambda node: (group := node.group()) and group.leader_id > 0)
-        # A new cluster raises itself, and a restored one keeps its level.
-        wait_for("every node is at level 2 or above", lambda: all(node.levels().level >= 2 for node in self))
 
     def offload(self):
         """Ends the unit, backs it up, and waits until no node has any."""

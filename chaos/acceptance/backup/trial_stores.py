@@ -74,7 +74,7 @@ def trial(dir):
     with Cluster(dir, start=False, timing=PATIENT) as bank:
         a_late_vault_is_retried(bank["a1"], dir)
         bank.start_all().whole()
-        bank.raised()
+        bank.registered()
         eventually(lambda: bank["a1"].client.create_journal("j"))
         for number in range(100):
             eventually(lambda number=number: bank["a1"].client.append("j", [str(number)], payload=os.urandom(32_000)))

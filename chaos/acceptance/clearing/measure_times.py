@@ -53,7 +53,6 @@ def trial(dir):
     journals = int(sys.argv[1]) if sys.argv[1:] else 1_000
     entries = int(sys.argv[2]) if sys.argv[2:] else 1_000_000
     with Cluster(dir) as cluster:
-        cluster.raised()
         client = cluster.leader().client
         results = [f"{journals:,} journals: at most {worst_delay(client, journals):.2f} s late"]
         eventually(partial(client.create_journal, "long"))

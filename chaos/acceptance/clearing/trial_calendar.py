@@ -247,7 +247,7 @@ def roles_and_a_takeover(dir):
     with Cluster(dir, tls=True, start=False) as cluster:
         desk, (timer, bank) = Desk(cluster), (("--certs", cluster.pki.client(who)) for who in ("svc/timer", "svc/bank"))
         file = desk.write("nodes.toml", living("live"))
-        cluster.start_all("--calendar", str(dir / file)).whole().raised()
+        cluster.start_all("--calendar", str(dir / file)).whole().registered()
         desk.create("live", day(-1), "--sessions")
         desk("access", "apply", desk.write("access.toml", table + ALONE))
         cluster.wait_for_first_access_table()
@@ -265,7 +265,7 @@ def trial(dir):
     with Cluster(dir, groups=2, start=False) as cluster:
         desk = Desk(cluster)
         desk.write("nodes.toml", living("live"))
-        cluster.start_all("--calendar", str(cluster.dir / "nodes.toml")).whole().raised()
+        cluster.start_all("--calendar", str(cluster.dir / "nodes.toml")).whole().registered()
         for part in (a_holiday_week, closed_days_without_the_journals_rule, downtime_and_several_machines, slips, alarms):
             part(desk)
     roles_and_a_takeover(dir / "roles")

@@ -160,7 +160,7 @@ def restore(dir):
     voters, backups = [("a1", 1, "a"), ("b1", 3, "b"), ("c1", 5, "c")], Backups(dir / "backups")
     with Named(dir, "original", voters) as original:
         original.run_voters()
-        original.raised()
+        original.registered()
         j = House(original["a1"], dir, "restored-journal")
         j.tercet("import", *j.traffic(), "--payload", "full")
         kept, fork = j.due.copy(), j.head() + 1
@@ -173,8 +173,7 @@ def restore(dir):
     with Named(dir, "restored", voters) as restored:
         backups.restore(backups.plan(original, restored, "plan"), *restored.voters)
         restored.run_voters()
-        restored["a1"].insist("level", "raise")
-        restored.raised()
+        restored.registered()
         j.node = restored["a1"]
         assert f"--void-from {fork}`" in j.deliver(code=3)
         j.deliver("--void-from", fork)

@@ -92,12 +92,11 @@ def packs(j):
     j.tercet("day", "cut", "--closing", NEXT_DAY, "--next", "2026-01-07")
     j.tercet("day", "seal", NEXT_DAY, "--close-late")
     pack = j.dir / "pack"
-    for flags, uetr in ((("--pack-version", 1), ""), ((), UETRS["late"])):
-        j.tercet("pack", "make", NEXT_DAY, "--out", pack, *flags)
-        verify(pack)
-        assert posts_in((pack / f"banks/{B}/statement.csv").read_text())[0] == (uetr, 100)
-        for name in ("statement.csv", "camt053.xml"):
-            j.tercet("reconcile", B, pack / "banks" / B / name)
+    j.tercet("pack", "make", NEXT_DAY, "--out", pack)
+    verify(pack)
+    assert posts_in((pack / f"banks/{B}/statement.csv").read_text())[0] == (UETRS["late"], 100)
+    for name in ("statement.csv", "camt053.xml"):
+        j.tercet("reconcile", B, pack / "banks" / B / name)
     for path in filter(lambda path: path.name != "entries.bin" and path.is_file(), pack.rglob("*")):
         path.write_bytes(path.read_bytes().replace(b"T-bulk3", b"T-other"))
     verify(pack, code=5)

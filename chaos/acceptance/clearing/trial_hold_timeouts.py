@@ -22,7 +22,7 @@ def trial(dir):
     with Cluster(dir, start=False) as cluster:
         for node in cluster:
             node.start(env={"TERCET_TEST_CLOCK_SKEW_MS": "0" if node.name == "a1" else "40000"})
-        cluster.raised()
+        cluster.registered()
         cluster.transfer("a1")
         client = cluster["b1"].client
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import DAY, NEXT_DAY, TERCET, Cluster, has_data
+from kit import DAY, NEXT_DAY, Cluster, has_data
 from kit.importing import A, B, C, D, Journal, back, check, message, pay, said
 from kit.surroundings import SAMPLES
 
@@ -75,20 +75,13 @@ def public_samples(cluster: Any) -> None:
     assert len(journal.reports()) == len(list(SAMPLES.glob("*pacs00[489]*")))
 
 
-def at_level_1(cluster: Any) -> None:
-    """What needs the next level says so before anything is made, and the rest works."""
-    journal = Journal(cluster, "old")
-    payment = message("M1", pay("1", A, B, 10))
-    journal.run("import", journal.inbox(payment), "--init", code=3)
-    assert "tercet level raise" in journal.stderr
-    journal.run("journal", "show", code=3)
+def existing_journal(cluster: Any) -> None:
+    """`--init` also serves a journal that an operator has made. A return needs to name neither its date nor its banks."""
+    journal = Journal(cluster, "existing")
     journal.run("journal", "create", "--currency", "CNY", "--business-date", DAY, "--sessions", "--declared-accounts")
-    journal.run("import", journal.inbox(payment, message("M2", pay("2", A, B, 1, currency="USD"))), "--init", code=3)
-    assert "tercet level raise" in journal.stderr and journal.head() == 0
+    payment = message("M1", pay("1", A, B, 10))
     returns = message("R", back("R1", "1", B, A, 1, more=f"<OrgnlIntrBkSttlmDt>{DAY}</OrgnlIntrBkSttlmDt>"), back("R2", "1", "", "", 2))
-    journal.expect([payment, returns], ["ACSP", "ACSP", "PDNG NARR"], "--init")
-    subprocess.run([TERCET, "level", "raise", *journal.endpoint], check=True, capture_output=True, timeout=120)
-    cluster.raised()
+    journal.expect([payment, returns], ["ACSP"] * 3, "--init")
     journal.expect([payment, returns], ["ACSP"] * 3)
     assert journal.balances() == {A: -7, B: 7}
 
@@ -205,9 +198,8 @@ def killed_and_repeated(cluster: Any) -> None:
 @pytest.mark.patient
 @pytest.mark.covers("import")
 def trial(dir: Path) -> None:
-    with Cluster(dir, start=False) as cluster:
-        cluster.start_all("--form-level", "1").whole()
-        at_level_1(cluster)
+    with Cluster(dir) as cluster:
+        existing_journal(cluster)
         if has_data(SAMPLES):
             samples_give_their_rows()
             made_day(cluster)

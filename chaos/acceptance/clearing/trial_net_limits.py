@@ -6,7 +6,7 @@ A pays B, B pays C and C pays A 100 each, with caps of 10.
 
 import pytest
 from google.protobuf.json_format import ParseDict
-from kit import CITY, DAY, NEXT_DAY, REMOTE_LINES, Cluster, json_lines, run_tercet, wait_for
+from kit import CITY, DAY, NEXT_DAY, REMOTE_LINES, Cluster, json_lines, run_tercet
 from kit.entries import payment
 from kit.takeover import take_over
 from kit.verbs import J, append, keys, tercet
@@ -21,15 +21,10 @@ def payments(cluster):
 
 
 def gridlock(cluster):
-    cluster.start_all("--form-level", "2").whole()
-    wait_for("level 2", lambda: all(node.levels().level == 2 for node in cluster))
     tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DAY, "--sessions")
     for bank in "ABC":
         tercet(cluster, "account", "declare", bank, *J, "--role", "position", "--participant", bank, "--currency", "CNY", "--floor=-0.10")
     assert "LIMIT_EXCEEDED" in append(cluster, ring("r1"), code=3)
-    assert "tercet level raise" in append(cluster, ring("r1"), "--net-limits", code=3)
-    wait_for("the raise", lambda: cluster["a1"].command("level", "raise")[0])
-    cluster.raised()
     said = append(cluster, ring("r1", (100, 100, 111)), "--net-limits", code=3)
     assert "in.ndjson:2: LIMIT_EXCEEDED" in said and "account C" in said and "short_by 1" in said, said
     assert "3 appended, 0 known" in append(cluster, ring("r1"), "--net-limits")
@@ -56,7 +51,7 @@ def verifiers(cluster):
 
 @pytest.mark.long
 def trial(dir):
-    with Cluster(dir, lines=REMOTE_LINES, start=False) as cluster:
+    with Cluster(dir, lines=REMOTE_LINES) as cluster:
         remote = cluster["c1"]
         gridlock(cluster)
         together(cluster)

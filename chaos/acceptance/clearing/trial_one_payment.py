@@ -1,4 +1,4 @@
-"""A payment is the same one to the ledger, import, delivery and salvage, also across a raise of the level and a takeover.
+"""A payment is the same one to the ledger, import, delivery and salvage, also across a takeover.
 
 `tercet-chaos sequences` plays every short story of one payment. These are the stories that need the command line or two histories.
 """
@@ -7,7 +7,7 @@ import base64
 import json
 from contextlib import ExitStack
 
-from kit import DAY, Cluster, cases, only_story, wait_for
+from kit import DAY, Cluster, cases, only_story
 from kit.delivery import A, B, C
 from kit.held_payments import UETRS, Switch
 from kit.iso_messages import agent, wrap
@@ -33,11 +33,6 @@ class House(Switch):
     def booked(self, kind):
         return [one for one in map(json.loads, self.tercet("read")[0].splitlines()) if one["entry"]["kind"] == kind]
 
-    def refund(self, post, id, code=0):
-        target = self.booked("POST")[post]
-        link = {"relation": "RETURNS", "key": target["entry"]["key"], "contentHash": target["contentHash"]}
-        return self.append(pay(B, A, 10_00, kind="REVERSAL", link=link, references={"instructionId": id}), code=code)
-
     def answer(self, file, *flags):
         (row,) = map(json.loads, self.tercet("import", file, "--json", *flags, code=(0, 6))[0].splitlines())
         return f"{row['status']} {row['reason']}".strip()
@@ -45,26 +40,6 @@ class House(Switch):
     def delivered(self, bank):
         self.tercet("deliver", "--out", "out")
         return "".join(path.read_text() for path in sorted((self.dir / "out" / bank).iterdir()))
-
-
-def amended_journal(cluster, dir):
-    """`status` names a journal of level 4 until it is amended. Then a return from before counts for all POSTs."""
-    j = House(cluster["a1"], dir, "old")
-    j.hold("parts")
-    j.post(("parts", 50), ("parts", 50))
-    j.refund(0, "R1")
-    wait_for("the raise", lambda: cluster["a1"].command("level", "raise")[0])
-    cluster.raised()
-    wait_for("the warning", lambda: "tercet journal amend --journal old --unique-references" in j.tercet("status", own=False)[0])
-    for _ in range(2):
-        j.tercet("journal", "amend", "--unique-references")
-        wait_for("an empty list", lambda: json.loads(j.tercet("status", "--json", own=False)[0])["journals_without_payment_rules"] == [])
-    assert len(j.booked("AMENDMENT")) == 2
-    assert "KEY_CONFLICT" in j.refund(1, "R1", code=3)
-    j.refund(1, "R2")
-    assert "KEY_CONFLICT" in j.refund(0, "R2", code=3)
-    assert j.paid() == 80
-    j.tercet("verify")
 
 
 def final_rejection(cluster, dir):
@@ -178,10 +153,8 @@ def split_fee(cluster, dir):
 
 
 def commands(dir):
-    with Cluster(dir / "cluster", start=False) as cluster:
-        cluster.start_all("--form-level", "4").whole()
-        wait_for("level 4", lambda: all(node.levels().level == 4 for node in cluster))
-        for story in (amended_journal, final_rejection, final_acceptance, unnamed_refund, fees, batches, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
+    with Cluster(dir / "cluster") as cluster:
+        for story in (final_rejection, final_acceptance, unnamed_refund, fees, batches, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
             story(cluster, dir)
 
 

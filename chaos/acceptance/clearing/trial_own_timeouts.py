@@ -18,11 +18,10 @@ def post(receipt):
     return {"key": f"post-{receipt.key}", "kind": "POST", "link": link, "postings": postings("A", "B", 100)}
 
 
-def older_nodes_get_no_time_out(node):
-    """They would book the hold without it. The relay poses as one."""
-    topology = node.client.type("TopologyInfo")(level=4, nodes=[{"name": node.name, "speaks": 4}])
+def an_old_cluster_is_refused(node):
+    """Nodes below level 5 would book the hold without its time-out. The relay poses as one."""
     permit = {"key": "permit", "kind": "AMENDMENT", "amendment": {"own_hold_timeouts": True, "hold_timeout_seconds": 1}}
-    with FailingRelay(node, "GetRange", topology=topology.SerializeToString()) as relay:
+    with FailingRelay(node, "GetRange", level=4) as relay:
         for entry in (hold("dropped", 1), permit):
             line = json.dumps({"business_date": "2026-01-05", **entry})
             done = run_tercet("append", "--file", "-", "--journal", "j", "--endpoint", relay.endpoint, stdin=line, code=EXIT_REFUSED)
@@ -31,7 +30,6 @@ def older_nodes_get_no_time_out(node):
 
 def trial(dir):
     with Cluster(dir) as cluster:
-        cluster.raised()
         cluster.transfer("a1")
         client = cluster["b1"].client
 
@@ -59,7 +57,7 @@ def trial(dir):
         run("journal", "amend", "--own-hold-timeouts", "--hold-timeout", "1s")
         assert "done before" in run("journal", "amend", "--own-hold-timeouts")
         if not cluster.pki:
-            older_nodes_get_no_time_out(cluster["b1"])
+            an_old_cluster_is_refused(cluster["b1"])
 
         began = time.monotonic()
         long, short, _ = append(hold("long", 3600), hold("short", 3), hold("unpaid", 1, payer="C"))

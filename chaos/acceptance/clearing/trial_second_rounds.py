@@ -1,13 +1,12 @@
-"""A file that has grown, a second outbox, a quiet bank, and the tools of 0.3.0 get a true answer, or are told what to do."""
+"""A file that has grown, a second outbox, a quiet bank, and a pack of a later version get a true answer, or are told what to do."""
 
 import json
-import subprocess
 import sys
 
 import pytest
-from kit import DAY, NEXT_DAY, ROOT, TERCET, Cluster, finished, skip_part
+from kit import DAY, TERCET, Cluster, finished
 from kit.delivery import BANKS, A, B, C, House, Inbox
-from kit.held_payments import UETRS, Switch
+from kit.held_payments import Switch
 from kit.sealed_days import SCRIPT
 
 
@@ -116,51 +115,23 @@ def quiet_bank(node, dir):
     assert "missing in the file" in j.tercet("reconcile", C, "inbox/day.csv", code=5)[0]
 
 
-def held_payment(node, dir):
-    """One flag gives 0.3.0's answer of `find`."""
-    j = Switch(node, dir, "held")
-    j.hold("whole")
-    j.post(("whole", 100))
-    assert j.kinds(UETRS["whole"]) == ["HOLD", "POST"]
-    [hold] = j.rows("find", UETRS["whole"], "--no-follow-holds")[0]["entries"]
-    assert hold["entry"]["kind"] == "HOLD" and "fate" not in hold
-
-
-def older_verifier(node, dir):
-    """Either the script of 0.3.0 accepts a pack, or a note beside the pack names the verifier that it needs."""
+def later_pack(node, dir):
+    """A pack is made again with the same result. A verifier says when a pack is too new for it."""
     j = Switch(node, dir, "packs")
-    old = subprocess.run(["git", "show", "4d67b23:node/cli/verify_day.py"], cwd=ROOT, capture_output=True, check=False)
-    (j.dir / "old.py").write_bytes(old.stdout)
-    if old.returncode:
-        skip_part("git lacks commit 4d67b23, so verify_day.py of 0.3.0 is not run")
     j.hold("whole")
     j.post(("whole", 100))
     j.cut()
-    j.tercet("day", "cut", "--closing", NEXT_DAY, "--next", "2026-01-07")
-    j.tercet("journal", "amend", "--hold-timeout", "30s")
-    j.tercet("day", "cut", "--closing", "2026-01-07", "--next", "2026-01-08")
-    pack, note = j.dir / "pack", j.dir / "pack.verifier.txt"
-    for date, flags, needs in ((DAY, [], (2, "0.4.0")), (DAY, ["--pack-version", 1], (1, "0.3.0")), ("2026-01-07", [], (1, "0.4.0"))):
-        j.tercet("day", "seal", date, "--close-late")
-        [made] = j.rows("pack", "make", date, "--out", pack, *flags)
-        assert j.rows("pack", "make", date, "--out", pack, *flags) == [made]
-        assert (made["pack_version"], made["needs_verifier"]) == needs
-        if made["needs_verifier"] == "0.4.0":
-            assert "0.4.0 or later" in note.read_text() and made["day_hash"] in note.read_text()
-        else:
-            assert not note.exists()
-            finished([sys.executable, j.dir / "old.py", pack], 0)
-    note.write_text("the auditor's own file")
-    for flags in ([], ["--pack-version", 1]):
-        j.tercet("pack", "make", DAY, "--out", pack, *flags)
-        assert note.read_text() == "the auditor's own file"
+    j.tercet("day", "seal", DAY, "--close-late")
+    pack = j.dir / "pack"
+    [made] = j.rows("pack", "make", DAY, "--out", pack)
+    assert made["pack_version"] == 2 and j.rows("pack", "make", DAY, "--out", pack) == [made]
     (pack / "day.json").write_text('{"pack_version": 3}')
     (pack / "day.bin").unlink()
     for verifier in ([TERCET, "pack", "verify"], [sys.executable, SCRIPT]):
         assert "a later version needs" in finished([*verifier, pack], 5).stderr
 
 
-STORIES = (growing_file, one_id_for_two_payments, second_outbox, second_outbox_after_a_new_status, quiet_bank, held_payment, older_verifier)
+STORIES = (growing_file, one_id_for_two_payments, second_outbox, second_outbox_after_a_new_status, quiet_bank, later_pack)
 
 
 @pytest.mark.covers("import", "deliver", "reconcile")

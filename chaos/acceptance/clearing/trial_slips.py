@@ -204,10 +204,6 @@ def restore(original: Named, dir: Path) -> None:
         (j.dir / "edited").mkdir()
         for name, content in paid.items():
             (j.dir / "edited" / name).write_bytes(content.replace(b"499.51", b"499.52"))
-        if j.node.levels().level < 3:
-            j.refused("tercet level raise", *prepare, "again", "--sent", "rtgs1")
-            j.node.insist("level", "raise")
-            restored.raised()
         j.refused("two versions", *prepare, "again", "--sent", "rtgs1", "--sent", "edited")
         dry(j, *prepare, "again", "--sent", "rtgs1", "--last-sent", 2)
         j.tercet(*prepare, "again", "--sent", "rtgs1", "--last-sent", 2)
@@ -290,7 +286,7 @@ def mistyped_cover(node: Any, dir: Path) -> None:
 def trial(dir: Path) -> None:
     with Named(dir, "original", VOTERS) as original:
         original.run_voters()
-        original.raised()
+        original.registered()
         for story in (value_dates, wrong_finals, second_default, failing_fund, mistyped_cover):
             story(original["a1"], dir)
         restore(original, dir)

@@ -130,7 +130,7 @@ def restored(dir):
     voters, backups = [("a1", 1, "a"), ("b1", 3, "b"), ("c1", 5, "c")], Backups(dir / "backups")
     with Named(dir, "original", voters) as original:
         original.run_voters()
-        original.raised()
+        original.registered()
         j = House(original["a1"], dir, "restored")
         j.tercet("import", j.table((A, B)), "--payload", "full")
         j.deliver()
@@ -143,7 +143,7 @@ def restored(dir):
     with Named(dir, "again", voters) as again:
         backups.restore(backups.plan(original, again, "plan"), *again.voters)
         again.run_voters()
-        again.raised()
+        again.registered()
         j.node = again["a1"]
         j.tercet("import", j.table((A, B)), lost, "--payload", "full")
         assert "--last-file" in j.tercet("deliver", "--out", "spare", code=3)[1]

@@ -105,7 +105,7 @@ class Cluster:
             node.start(**how)
         self.whole()
         if is_new:
-            self.raised()
+            self.registered()
 
     def start_all(self, *arguments, **how):
         """Starts every node, and waits for nothing."""
@@ -151,14 +151,14 @@ class Cluster:
         """`access apply` returns up to a second before the nodes use the table. This wait does not notice a table that replaces another."""
         wait_for("the nodes use an access table", lambda: all("access_changed" in node.said() for node in self if node.is_running()))
 
-    def raised(self):
-        """Waits until a new cluster is at the level that its nodes speak, and every node knows."""
+    def registered(self):
+        """Waits until every node knows that all have registered, and that the cluster is at the level that they speak."""
 
         def is_known():
             known = [node.levels() for node in self]
             return all(other.speaks == one.level for one in known for other in one.nodes)
 
-        wait_for("the new cluster has raised its level", is_known)
+        wait_for("all nodes have registered at the cluster's level", is_known)
 
     def whole(self, names=None):
         """Waits until these nodes (all) run and say nothing to worry about, and one leads each group from its preferred place."""

@@ -121,7 +121,7 @@ class Operator:
     def begin(self):
         """The first unit of each group has the limit by which POOR is refused."""
         self.cluster.serve()
-        self.cluster.raised()
+        self.cluster.registered()
         node = self.cluster["a1"]
         for journal in JOURNALS:
             eventually(partial(node.client.create_journal, journal))

@@ -9,8 +9,9 @@ import grpc
 class FailingRelay(grpc.GenericRpcHandler):
     """Passes unary calls on, except those of `method` whose request contains `containing`. Those fail, or with `hangs` get no answer."""
 
-    def __init__(self, node, method, containing=b"", hangs=False, topology=b""):
-        self.method, self.containing, self.hangs, self.topology = method, containing, hangs, topology
+    def __init__(self, node, method, containing=b"", hangs=False, level=None):
+        self.method, self.containing, self.hangs = method, containing, hangs
+        self.topology = node.client.type("TopologyInfo")(level=level or node.levels().level).SerializeToString()
         self.stopped = threading.Event()
         self.channel = grpc.insecure_channel(node.endpoint)
         self.server = grpc.server(ThreadPoolExecutor(8), [self])

@@ -151,7 +151,6 @@ def retries(tercet, dead):
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False, tls=False) as cluster:
         cluster.start(env={"TERCET_LOG": "tercet_node=debug"})
-        cluster.raised()
         tercet = Shell(dir / "home")
         at, dead = (cluster[name].endpoint for name in ("a1", "c1"))
         paying(Journal(tercet, at, "live"), cluster.leader())

@@ -81,7 +81,6 @@ def clean_stop(cluster):
 @pytest.mark.long
 def trial(dir):
     with Cluster(dir, tls=True) as cluster:
-        cluster.raised()
         os.environ["TERCET_CERTS"] = str(cluster.pki.dir / "svc-trial")
         tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DAY)
         for check in (refusals, another_run_books_meanwhile, empty_range, unbooked_entries, reset_handshake, clean_stop):

@@ -91,7 +91,7 @@ def takeover(dir):
     with Cluster(dir, tls=True, groups=2, start=False) as cluster:
         for node in cluster:
             node.start(*["--restrict-metrics"] * (node.name == "c1"))
-        cluster.whole().raised()
+        cluster.whole().registered()
         people, remote = People(cluster, dir), cluster["c1"]
         operator = lambda *command: people.may("c1", "li.wei", *command)
         ask = lambda site: operator("rejoin", "--site", site, "--ask", str(dir / "unwritten"), "--reason", "why")[1]

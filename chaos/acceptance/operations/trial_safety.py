@@ -1,7 +1,4 @@
-"""`tercet health`, the probe `/voter` and the checks before a change agree with what becomes of real payments.
-
-With TERCET_NODE_BIN, the nodes are those of an earlier release, and only the command is tried.
-"""
+"""`tercet health`, the probe `/voter` and the checks before a change agree with what becomes of real payments."""
 
 import os
 import shutil
@@ -10,23 +7,22 @@ import urllib.request
 import uuid
 
 import pytest
-from kit import ALONE, CITY, TERCET, Cluster, cases, eventually, free_port, named_stories, reason_of, wait_for
+from kit import ALONE, CITY, Cluster, cases, eventually, free_port, named_stories, reason_of, wait_for
 from kit.survivors import fenced, take_over
 from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, UNKNOWN, becomes, command, health
 
-RELEASED = os.environ.get("TERCET_NODE_BIN")
 PROBES = {}
 
 
 def start(cluster, *names):
     for name in names:
         port = PROBES.setdefault(name, free_port())
-        cluster[name].start("--ready-listen", f"127.0.0.1:{port}", program=RELEASED or TERCET)
+        cluster[name].start("--ready-listen", f"127.0.0.1:{port}")
 
 
 def begin(cluster):
     start(cluster, *cluster.nodes)
-    cluster.whole().raised()
+    cluster.whole().registered()
     eventually(lambda: cluster["a1"].client.create_journal("j"))
     becomes(cluster, SAFE)
 
@@ -39,8 +35,7 @@ def probe(name, path):
 
 
 def probes_become(name, ready, voter):
-    if not RELEASED:
-        wait_for(f"{name} answers {ready} and {voter}", lambda: (probe(name, "/ready"), probe(name, "/voter")) == (ready, voter))
+    wait_for(f"{name} answers {ready} and {voter}", lambda: (probe(name, "/ready"), probe(name, "/voter")) == (ready, voter))
 
 
 def is_true_at(node, answer):
@@ -97,17 +92,16 @@ def losses(dir):
         is_true_at(cluster["b1"], answer)
         becomes(cluster, SAFE, "--without", "a")
         assert health(cluster, "--without", "b1")["exit_code"] != SAFE
-        if not RELEASED:
-            admin, serial = cluster.pki.client("human/sun").name, cluster["b2"].status().certificate.serial
-            for denied in ('who = "node/3"', 'who = "node/5"', f'who = "node/4"\nserial = "{serial}"'):
-                done, said = cluster["b1"].command("access", "apply", table(cluster, denied), certs=admin)
-                assert not done and "ACCESS_REFUSED" in said and "would stop payments" in said, said
-            harmless = table(cluster, 'who = "node/4"\nserial = "0a"\n[[denied]]\nwho = "node/1"')
-            cluster["b1"].says("access", "apply", harmless, certs=admin)
-            is_true_at(cluster["b1"], becomes(cluster, DEGRADED))
-            # A stolen key can be locked out at the price of payments.
-            cluster["b1"].says("access", "apply", table(cluster, 'who = "node/5"'), "--force", certs=admin)
-            becomes(cluster, REFUSED, geo="no_leader")
+        admin, serial = cluster.pki.client("human/sun").name, cluster["b2"].status().certificate.serial
+        for denied in ('who = "node/3"', 'who = "node/5"', f'who = "node/4"\nserial = "{serial}"'):
+            done, said = cluster["b1"].command("access", "apply", table(cluster, denied), certs=admin)
+            assert not done and "ACCESS_REFUSED" in said and "would stop payments" in said, said
+        harmless = table(cluster, 'who = "node/4"\nserial = "0a"\n[[denied]]\nwho = "node/1"')
+        cluster["b1"].says("access", "apply", harmless, certs=admin)
+        is_true_at(cluster["b1"], becomes(cluster, DEGRADED))
+        # A stolen key can be locked out at the price of payments.
+        cluster["b1"].says("access", "apply", table(cluster, 'who = "node/5"'), "--force", certs=admin)
+        becomes(cluster, REFUSED, geo="no_leader")
 
         cluster.kill("b1")
         is_true_at(cluster["b2"], becomes(cluster, REFUSED, geo="no_quorum"))

@@ -101,7 +101,7 @@ def trial(dir):
         wait_for("the scraper is refused", lambda: '"port":"Metrics"' in a1.said())
         for node in list(cluster)[1:]:
             node.start(*flags(node), env=JSON)
-        cluster.whole().raised()
+        cluster.whole().registered()
         for node in cluster:
             becomes(node, 200)
 

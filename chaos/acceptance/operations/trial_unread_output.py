@@ -31,7 +31,7 @@ def trial(dir):
             pipes.append(reading)
             node.start(stdout=writing, stderr=writing)
             os.close(writing)
-        cluster.whole().raised()
+        cluster.whole().registered()
         cluster["a1"].client.create_journal("j")
         for move in range(MOVES):
             cluster.transfer("a2" if move % 2 == 0 else "a1")

@@ -39,19 +39,11 @@ def append(node, *added):
     return [eventually(lambda journal=journal: node.client.append(journal, added))[0] for journal in JOURNALS]
 
 
-def form_and_raise(cluster):
-    """Class geo is refused until the level is raised."""
-    cluster.start_all("--form-level", "2").whole()
-    wait_for("level 2", lambda: all(node.levels().level == 2 for node in cluster))
+def begin(cluster):
     for journal, durability_class in JOURNALS.items():
         eventually(lambda journal=journal, durability_class=durability_class: cluster["a1"].client.create_journal(journal, durability_class))
     append(cluster["a1"], "s1", "s2")
-    for verb in (["read"], ["tail"], ["export", "--out", cluster.dir / "early"]):
-        done = tercet(cluster, *verb, "--journal", "city", "--class", "geo", code=3)
-        assert not done.stdout and "LEVEL_REFUSED" in done.stderr and "tercet level raise" in done.stderr, done
     assert keys(tercet(cluster, "read", "--journal", "city", "--class", "city").stdout) == ["s1", "s2"]
-    wait_for("the raise", lambda: cluster["a1"].command("level", "raise")[0])
-    cluster.raised()
 
 
 def on_the_wire(node):
@@ -74,9 +66,9 @@ def export(cluster):
 
 @pytest.mark.long
 def trial(dir):
-    with Cluster(dir, groups=2, tail=ADAPTIVE, lines=REMOTE_LINES, start=False) as cluster:
+    with Cluster(dir, groups=2, tail=ADAPTIVE, lines=REMOTE_LINES) as cluster:
         remote, held = cluster["c1"], ["s1", "s2"]
-        form_and_raise(cluster)
+        begin(cluster)
         safe = [Tail(cluster, journal, "--journal", journal, "--from", 1, "--class", "geo") for journal in JOURNALS]
         ordinary = Tail(cluster, "ordinary", "--journal", "city", "--from", 1)
         for tail in safe:

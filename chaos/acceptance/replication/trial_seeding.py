@@ -8,7 +8,7 @@ index     b2 has lost its index and its tables. It fetches only the state.
 reuse     b2 is replaced, and takes the units from its former directory.
 newcomer  c2 is added, and loses its leader while it copies. It says that it was removed only when that is true.
 memory    What a node has sent does not stay in its memory.
-guards    The peer port gives units and offered files, nothing else, and takes no snapshot.
+guards    The peer port gives units and offered files, and nothing else.
 """
 
 import json
@@ -45,9 +45,9 @@ class Bank(Cluster):
                 break
         self.first = {name: self.append(name, ["first"])[0] for name in self.journals.values()}
 
-    def raised(self):
+    def registered(self):
         """c2 does not run, so nobody knows what it speaks."""
-        wait_for("the new cluster has raised its level", lambda: all(node.levels().level >= 2 for node in self))
+        wait_for("the voters have registered", lambda: all(one.speaks for node in self for one in node.levels().nodes if one.name != "c2"))
 
     def append(self, journal, keys, payload=b""):
         return eventually(lambda: self.leader().client.append(journal, keys, payload=payload))
@@ -166,7 +166,7 @@ def behind(bank):
     bank.node.start()
     source = getattr(bank.fetching(0.1), "from")
     listed = json_lines(bank["a1"].command("member", "list", "--json")[1])
-    # These fields of release 0.2.0 show only during a copy, so no recorded answer has them.
+    # These fields show only during a copy, so no recorded answer has them.
     progress = {"stage", "from", "copied_bytes", "total_bytes"}
     assert any(progress <= set(line["copy"] or ()) for line in listed if line["node"] == "b2"), listed
     shown = json.loads(bank["a1"].command("archive", "show", "--json")[1])["nodes"]
@@ -274,7 +274,7 @@ def memory(bank):
         bank.append(bank.journals[0], [key], random.Random(key).randbytes(50_000))
     wait_for("a cut", lambda: bank.leader().command("archive", "cut", "--group", "0")[0])
     unit = wait_for("its unit", lambda: next((unit for unit in units(giver) if size([unit]) >= piece), None))
-    _, _, call = as_peer(bank, giver)
+    _, call = as_peer(bank, giver)
     resident = giver.rss_bytes()
     for _ in range(pieces):
         assert len(call("FetchFile", name=unit.name, bytes=piece).piece) == piece
@@ -284,10 +284,11 @@ def memory(bank):
 
 
 def as_peer(bank, giver):
-    """A client of a node's peer port, the header of b1, and a function that calls with it."""
+    """The header of b1, and a function that calls a node's peer port with it."""
     asker = bank["b1"].status()
     peer = Client(giver.peer)
-    fields = {"protocol_version": 2, "cluster_id": asker.cluster_id.encode(), "cluster_name": "outside", "epoch": asker.epoch}
+    level = giver.levels().level
+    fields = {"protocol_version": level, "cluster_id": asker.cluster_id.encode(), "cluster_name": "outside", "epoch": asker.epoch}
     greeting = fields | {"from_node": giver.id, "to_node": asker.node_id, "incarnation": giver.status().incarnation}
     process = Client(bank["b1"].peer).call("Hello", peer.type("HelloRequest")(header=greeting), service="Peer").header
     header = fields | {"from_node": asker.node_id, "to_node": giver.id, "incarnation": asker.incarnation}
@@ -296,14 +297,14 @@ def as_peer(bank, giver):
     def call(method, **what):
         return peer.call(method, peer.type(f"{method}Request")(**({"header": header} | what)), service="Peer")
 
-    return peer, header, call
+    return header, call
 
 
 def guards(bank):
     if not bank.rounds:
         bank.add_units(1)
     giver, asker = bank["a1"], bank["b1"].status()
-    peer, header, call = as_peer(bank, giver)
+    header, call = as_peer(bank, giver)
 
     offer = wait_for("an offer", lambda: (answer := call("OfferCopy", step=1)).HasField("offer") and answer.offer)
     rows, unit = f"{offer.id}.rows", units(giver)[0]
@@ -319,11 +320,6 @@ def guards(bank):
     assert reason_of(lambda: call("OfferCopy", header=header | {"group": GROUPS})) == "GROUP_NOT_FOUND"
     call("OfferCopy", step=2)
     assert call("FetchFile", offer=offer.id, name=rows, bytes=100).declined and not (giver.dir / "outgoing").exists()
-
-    # A version, no last entry, and an empty membership without a place.
-    meta = b"\x01" + bytes(34) + b"\x01\x00\x00\x00"
-    chunk = peer.type("PeerSnapshotChunk")(header=header, vote={"term": 1, "voted_for": asker.node_id}, meta=meta, last=True)
-    assert reason_of(lambda: peer.call("InstallSnapshot", iter([chunk]), service="Peer")) == "LEVEL_REFUSED"
     return "only units and what was offered"
 
 

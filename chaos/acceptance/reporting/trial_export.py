@@ -160,7 +160,6 @@ def takeover(cluster: Any, lake: Path) -> None:
 @pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster") as cluster:
-        cluster.raised()
         sums(cluster.leader(), dir)
         ancient_dates(cluster.leader(), dir)
         kills(cluster.leader(), dir / "lake")

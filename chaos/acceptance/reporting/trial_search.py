@@ -114,7 +114,6 @@ def damage(journal, node):
 @cases("sessions", "labels", long=("labels",))
 def trial(dir):
     with Cluster(dir) as cluster:
-        cluster.raised()
         journal, asked = Journal(cluster, "labels" not in sys.argv), cluster["a1"]
         journal.pay(CHUNK + 900)
         assert not any(journal.runs(node) for node in cluster), "a journal that nobody searches has no index"

@@ -5,9 +5,7 @@
 mixed     Three encrypted nodes and two plain ones: refusals, rewrapping, rot and tampering, repair, and replacing nodes both ways.
 city      The encrypted city is lost: salvage, rejoin, and a takeover that gives up the end of an encrypted log.
 keyless   An encrypted node that is replaced or rejoined without its key raises an alarm, until it has a key or `--unencrypted`.
-level     An encrypted node joins only when the cluster is raised. If TERCET_RELEASED_BIN is of level 1, it refuses its directory.
-late      A new encrypted cluster raises itself even if it has formed before one of its nodes could take part.
-waiting   An encrypted node that waits for `level raise` does not prevent the raise, and then joins without a restart.
+late      A new encrypted cluster forms, and a node that could not take part in that joins it.
 """
 
 import argparse
@@ -32,7 +30,6 @@ from kit.damage import flip
 from kit.metrics import gauge
 from kit.takeover import accept, plan_of, take_over
 from kit.verdicts import health
-from kit.versions import speaks
 
 JOURNAL, ACCOUNT, KEY, PAYLOAD = "planted-journal", "PLANTED-ACCOUNT", "planted-key", "planted payload"
 BLOCK, LOCAL, LOCKED = 4160, 1, 78
@@ -92,7 +89,7 @@ class Bank(Cluster):
 
     def begin(self) -> None:
         self.launch(*self)
-        self.whole().raised()
+        self.whole().registered()
         eventually(partial(self["a1"].client.create_journal, JOURNAL))
 
     def do(self, *verb: Any) -> None:
@@ -126,9 +123,9 @@ class Bank(Cluster):
 
         wait_for_each(filter(Node.is_running, self), "holds every entry", holds_all, pause=0.5)
 
-    def refuses(self, node: Node, words: str, *flags: Any, program: Path = TERCET) -> None:
+    def refuses(self, node: Node, words: str, *flags: Any) -> None:
         before, said = content(node.dir), len(node.said())
-        assert node.start(*map(str, flags), program=program).wait_exit() == LOCKED and words in node.said()[said:], node.said()[said:]
+        assert node.start(*map(str, flags)).wait_exit() == LOCKED and words in node.said()[said:], node.said()[said:]
         assert content(node.dir) == before, f"{flags} has changed the directory"
 
     def hides(self) -> None:
@@ -356,11 +353,9 @@ def keyless(dir: Path, entries: int) -> None:
         def remote_log() -> str:
             return str(run_tercet("inspect", remote.dir, *cluster.flags["c1"], code=None).stdout)
 
-        cluster.launch(*cluster, more=("--form-level", 4))
+        cluster.launch(*cluster)
         cluster.whole()
         books_everywhere(cluster, entries)
-        assert "is encrypted" not in remote_log(), "level 4 has no such command"
-        cluster.do("level", "raise")
         wait_for("four nodes are recorded", lambda: remote_log().count("is encrypted") == 4)
         expect_alarms(cluster)
 
@@ -391,16 +386,6 @@ def keyless(dir: Path, entries: int) -> None:
         assert "NOT ENCRYPTED" not in cluster["b2"].said()
 
 
-def replace_at_level_one(cluster: Bank, node: Node) -> None:
-    """Forms a plain cluster of level 1, and prepares an encrypted replacement of the node."""
-    cluster.launch(*cluster, more=("--form-level", 1))
-    cluster.whole()
-    node.kill()
-    shutil.rmtree(node.dir)
-    cluster.do("member", "replace", node.name)
-    cluster.flags[node.name] = ["--key-file", cluster.key]
-
-
 def takes_part(node: Node) -> None:
     wait_for(f"{node.name} has a leader", lambda: not node.is_running() or ((group := node.group()) and group.leader_id != 0))
     assert node.is_running(), node.said()[-2000:]
@@ -411,19 +396,6 @@ def books_everywhere(cluster: Bank, entries: int) -> None:
     cluster.append("first", entries)
     cluster.agree()
     cluster.hides()
-
-
-def level(dir: Path, entries: int) -> None:
-    with Bank(dir, []) as cluster:
-        node = cluster["b2"]
-        assert node.start("--form-level", "1", "--key-file", str(cluster.key)).wait_exit() == 2 and not node.dir.exists()
-        replace_at_level_one(cluster, node)
-        assert node.start("--join", "--key-file", str(cluster.key)).wait_exit() == LOCKED and "level raise" in node.said(), node.said()
-        if (released := os.environ.get("TERCET_RELEASED_BIN")) and speaks(released) == 1:
-            cluster.refuses(node, "unknown field `key`", program=Path(released))
-        cluster.do("level", "raise")
-        cluster.launch(node, more=("--join",))
-        books_everywhere(cluster, entries)
 
 
 def late(dir: Path, entries: int) -> None:
@@ -437,25 +409,14 @@ def late(dir: Path, entries: int) -> None:
         cluster.launch(*cluster)
         takes_part(node)
         line.cut["to"] = False
-        cluster.raised()
-        books_everywhere(cluster, entries)
-
-
-def waiting(dir: Path, entries: int) -> None:
-    with Bank(dir, []) as cluster:
-        node = cluster["b2"]
-        replace_at_level_one(cluster, node)
-        cluster.launch(node, more=("--join",))
-        wait_for("b2 is registered", lambda: all(other.speaks for other in cluster.leader().levels().nodes))
-        cluster.do("level", "raise")
-        takes_part(node)
+        cluster.registered()
         books_everywhere(cluster, entries)
 
 
 @pytest.mark.long
-@cases("mixed", "city", "keyless", "level", "late", "waiting")
+@cases("mixed", "city", "keyless", "late")
 def trial(dir: Path) -> str:
-    stories = {story.__name__: story for story in (mixed, city, keyless, level, late, waiting)}
+    stories = {story.__name__: story for story in (mixed, city, keyless, late)}
     parser = argparse.ArgumentParser()
     parser.add_argument("--entries", type=int, default=400)
     parser.add_argument("stories", nargs="*", default=list(stories))

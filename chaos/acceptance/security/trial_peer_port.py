@@ -1,16 +1,11 @@
-"""The peer port towards callers that are no nodes of the cluster: what repair and snapshots give, take and hold.
+"""The peer port towards callers that are no nodes of the cluster: what repair and replication give, take and hold.
 
 FetchRecords answers 64 wanted entries at most, and only to a node of the cluster, from the directory that the cluster knows: it shows
-entries that are not placed yet. AppendEntries gathers a request in pieces only where there is room for all of it. InstallSnapshot looks at who sends it, and what it says of itself, before it gathers anything.
+entries that are not placed yet. AppendEntries gathers a request in pieces only where there is room for all of it.
 """
 
-import re
-
 import pytest
-from kit import ROOT, Client, Cluster, expect_refusal
-
-LEVEL = int(re.search(r"FIRST: u16 = (\d+)", (ROOT / "node/ledger/src/level.rs").read_text()).group(1))
-MIB = 1 << 20
+from kit import Client, Cluster, expect_refusal
 
 
 @pytest.mark.patient
@@ -20,10 +15,10 @@ def trial(dir):
         leader.client.create_journal("j")
         leader.client.append("j", ["one"])
         asker = cluster["a1"] if leader.name != "a1" else cluster["b1"]
-        known, peer = asker.status(), Client(leader.peer)
+        known, peer, level = asker.status(), Client(leader.peer), asker.levels().level
 
         def header(**other):
-            right = dict(protocol_version=LEVEL, cluster_id=known.cluster_id.encode(), cluster_name="outside")
+            right = dict(protocol_version=level, cluster_id=known.cluster_id.encode(), cluster_name="outside")
             right |= dict(from_node=known.node_id, to_node=leader.id, incarnation=known.incarnation, group=0, epoch=known.epoch)
             return peer.type("Header")(**(right | other))
 
@@ -52,20 +47,5 @@ def trial(dir):
         expect_refusal(lambda: append(piece(piece_of=5000), piece(piece_from=3000, piece_of=5000)), "INTERNAL")
         assert [answer.received for answer in append(piece(piece_of=5000), piece(piece_from=1000, piece_of=5000))] == [True] * 2
 
-        taken = []
-
-        def chunks(first):
-            yield first
-            for _ in range(1_000):
-                taken.append(1)
-                yield peer.type("PeerSnapshotChunk")(data=bytes(MIB))
-
-        before = leader.rss_bytes()
-        chunk = peer.type("PeerSnapshotChunk")
-        for first in (chunk(data=b"x"), chunk(header=header(cluster_name="another")), chunk(header=header(), meta=b"none")):
-            taken.clear()
-            expect_refusal(lambda: peer.call("InstallSnapshot", chunks(first), service="Peer"), "WRONG_CLUSTER", "INTERNAL")
-            assert len(taken) < 100, f"{len(taken)} MiB were sent before the header was looked at"
-        assert leader.rss_bytes() - before < 64 * MIB
         assert leader.is_running() and leader.client.append("j", ["two"])[0].seq == 2
-        return "64 entries at most, strangers get nothing, a snapshot's header first"
+        return "64 entries at most, and strangers get nothing"

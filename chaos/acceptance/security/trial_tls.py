@@ -56,7 +56,7 @@ def nobody_speaks_for_another(cluster):
     request = target.client.type("PeerVoteRequest")()
     status = target.status()
     header = request.header
-    header.protocol_version, header.to_node, header.cluster_name = 1, target.id, "outside"
+    header.protocol_version, header.to_node, header.cluster_name = target.levels().level, target.id, "outside"
     header.cluster_id, header.epoch = status.cluster_id.encode(), status.epoch
     header.from_node, header.incarnation, header.start, header.nonce = cluster["a1"].id, 1, 1, 1
     request.vote.term = known.term + 5

@@ -89,9 +89,11 @@ def a_long_log_at_a_low_limit(dir):
 
 
 def shortages(dir):
-    with Cluster(dir, storage=STORAGE, start=False) as cluster:
-        # Level 1 has neither archive nor probes: the log keeps its segments, and only they can take more descriptors.
-        cluster.start_all("--form-level", "1").whole()
+    with Cluster(dir, storage=STORAGE) as cluster:
+        # No unit can be written, so the log keeps its segments, and only they can take more descriptors.
+        for node in cluster:
+            (node.dir / "archive/0").rename(node.dir / "archive-0")
+            (node.dir / "archive/0").touch()
         sender = Sender(cluster)
         append, leader = sender.append, sender.leader
         append()
@@ -105,8 +107,8 @@ def shortages(dir):
         assert grown <= 9, f"{grown} descriptors more for {segments(leader)} segments"
         for node in cluster:
             limit(node, None)
-        cluster.leader().says("level", "raise")
-        cluster.raised()
+            (node.dir / "archive/0").unlink()
+            (node.dir / "archive-0").rename(node.dir / "archive/0")
 
         leader = cluster.leader()
         # Not one is left, not even one that is closed meanwhile, and the next segment cannot be made: refused, before anything is

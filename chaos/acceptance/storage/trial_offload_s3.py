@@ -131,7 +131,7 @@ def trial(dir, entries=100):
     with Bank(dir, Bucket(dir / "bucket"), key) as bank:
         for node in bank:
             bank.serve(node)
-        bank.raised()
+        bank.registered()
         eventually(lambda: bank["a1"].client.create_journal("j"))
         append = lambda n: bank["a1"].client.append("j", [str(n)], payload=random.Random(n).randbytes(32_000))[0].chain_hash
         expected = [eventually(lambda n=n: append(n)) for n in range(entries)]

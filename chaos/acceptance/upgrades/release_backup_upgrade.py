@@ -2,7 +2,7 @@
 
     TERCET_RELEASED_BIN=... python chaos/acceptance release_backup_upgrade
 
-TERCET_RELEASED_BIN is a released `tercet` that has `backup`, and TERCET_BIN this build. The clients' receipts judge each restore.
+TERCET_RELEASED_BIN is the last release's `tercet`, and TERCET_BIN this build. The clients' receipts judge each restore.
 """
 
 import json
@@ -50,7 +50,7 @@ def trial(dir):
         original.start()
         take_turns("after")
         original.leader().says("level", "raise")
-        original.raised()
+        original.registered()
         day("raised")
         taken = checkpoint(backup)
         day("last")

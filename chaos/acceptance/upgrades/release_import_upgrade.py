@@ -2,7 +2,7 @@
 
     TERCET_RELEASED_BIN=... python chaos/acceptance release_import_upgrade
 
-TERCET_RELEASED_BIN is a released `tercet` that has `import`, and TERCET_BIN this build. payment_oracle.py judges each import.
+TERCET_RELEASED_BIN is the last release's `tercet`, and TERCET_BIN this build. payment_oracle.py judges each import.
 """
 
 import random
@@ -11,9 +11,9 @@ from dataclasses import replace
 import pytest
 from kit import LONG_RTT_MS, TERCET, Cluster, terminate
 from kit.payment_banks import Banks, days_after, has_ids
-from kit.payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet, xml_file
+from kit.payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet
 from kit.payment_oracle import ACCEPTED, Journal, demand
-from kit.versions import RELEASED, needs_release, speaks
+from kit.versions import RELEASED, needs_release
 
 # The forms that the released import books rightly.
 RELEASED_KINDS = {"rows", "xlsx", "bulk", "spelling"}
@@ -44,15 +44,6 @@ class Upgrade:
         self.banks.kinds |= RELEASED_KINDS | (set() if program == RELEASED else {"house", "intermediary"})
         self.banks.forms.has_member_ids = self.has_aliases and program != RELEASED
 
-    def misread(self):
-        """Messages that today's import reads otherwise. Their lines say what release 0.2.0 books: it pays the creditor's bank."""
-        if speaks(RELEASED) > 2:
-            return []
-        announced = self.banks.message(self.banks.batch(kind=CUSTOMER), route="direct", method="COVE")
-        routed = self.banks.message(self.banks.batch(kind=CUSTOMER, payer=BANKS[0], payee=BANKS[1]), route="direct")
-        xml = routed.xml.replace("<Dbtr>", self.banks.forms.agent("IntrmyAgt1", BANKS[2]) + "<Dbtr>")
-        return [xml_file(announced), xml_file(replace(routed, xml=xml))]
-
     def released_books(self):
         """Payments in all forms, some after a rejection, and returns. It need not find every return's payment."""
         journal, banks = self.journal, self.banks
@@ -63,7 +54,7 @@ class Upgrade:
         journal.deliver(banks.files(frozen, as_rows=0), is_clean=False)
         journal.ask("account", "open", BANKS[3])
         tables = [banks.forms.csv(banks.rows()), banks.forms.workbook(Sheet("Payments", banks.rows()))]
-        journal.deliver([*banks.files(frozen, as_rows=0), *banks.files(banks.payments(30, 30)), *tables, *self.misread()])
+        journal.deliver([*banks.files(frozen, as_rows=0), *banks.files(banks.payments(30, 30)), *tables])
         self.released_truths |= set(journal.accepted) - known
         journal.deliver(banks.files(self.returns(10, says_all=True)), is_clean=False)
         self.released_runs += [(done.files, done.statuses()) for done in journal.runs[first:]]
@@ -126,7 +117,7 @@ def trial(dir):
         upgrade.day()
         assert cluster.leader().levels().level == level
         cluster.leader().says("level", "raise")
-        cluster.raised()
+        cluster.registered()
         upgrade.day()
         upgrade.declare_aliases()
         upgrade.day()

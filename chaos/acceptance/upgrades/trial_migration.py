@@ -1,0 +1,84 @@
+"""Directories that earlier releases have recorded in node/tests/fixtures are migrated, and then used as an operator would."""
+
+import json
+import tomllib
+
+from kit import DAY, ROOT, TERCET, Cluster, Node, finished, run_tercet, wait_for
+from kit.delivery import A, B
+from kit.held_payments import Switch
+from kit.settlement import pay
+from kit.versions import speaks
+
+# The head of the journal `bank` in de93de6/clearing, as that release shows it.
+BANK_HEAD = ("28", "B+P+ogPJ3IKXEU786f3BaNZaggzg/a34SGbpkiSZ0mw=")
+
+
+class Recorded(Cluster):
+    """The nodes of a recorded archive, on ports of this trial. Not started."""
+
+    def __init__(self, dir, archive):
+        super().__init__(dir, start=False, tls=False)
+        finished(["tar", "-xf", ROOT / f"node/tests/fixtures/{archive}.tar.zst", "-C", dir])
+        text = (dir / "topology.template").read_text()
+        self.nodes = {one["name"]: Node(self, one["name"], one["id"], one["zone"]) for one in tomllib.loads(text)["nodes"]}
+        for port in (port for node in self for port in (node.peer, node.client_port, node.metrics)):
+            text = text.replace("@address@", f"127.0.0.1:{port}", 1)
+        for node in self:
+            node.topology.write_text(text)
+
+    def serve(self, *flags):
+        """Unlike `whole`, it accepts the warnings that the recorded state has."""
+        self.start_all(*flags)
+        for node in self:
+            node.assert_starts()
+        return self.leader()
+
+
+class RecordedSwitch(Switch):
+    """A journal that exists already."""
+
+    def __init__(self, node, dir, name):
+        self.node, self.dir, self.name, self.count, self.date = node, dir, name, 0, DAY
+
+    def booked(self, kind):
+        return [one for one in self.rows("read") if one["entry"]["kind"] == kind]
+
+    def refund(self, post, id, code=0):
+        target = self.booked("POST")[post]
+        link = {"relation": "RETURNS", "key": target["entry"]["key"], "contentHash": target["contentHash"]}
+        return self.append(pay(B, A, 10_00, kind="REVERSAL", link=link, references={"instructionId": id}), code=code)
+
+
+def trial_dev(dir):
+    """`tercet dev` migrates directories of level 1 and raises their cluster, without a flag."""
+    with Recorded(dir, "de93de6/clearing") as cluster:
+        shown = run_tercet("dev", "--once", "--topology", cluster["a1"].topology, "--data-dir", dir).stdout
+        assert "21,228,993.60" in shown and "brought it to 0.00 CZK" in shown, shown
+        leader = cluster.serve()
+        wait_for("the newest level", lambda: leader.levels().level == speaks(TERCET))
+        head = json.loads(run_tercet("journal", "show", "bank", "--json", "--endpoint", cluster.endpoints).stdout)["head"]
+        assert (head["seq"], head["chainHash"]) == BANK_HEAD
+
+
+def trial_payment_rules(dir):
+    """`status` names a journal with the unique references of level 4 until it is amended. Then a return from before counts for all POSTs."""
+    with Recorded(dir, "0e1e82f/rules") as cluster:
+        j = RecordedSwitch(cluster.serve("--migrate"), dir, "unique")
+
+        def is_named():
+            names = json.loads(j.tercet("status", "--json", own=False)[0])["journals_without_payment_rules"]
+            return None if names is None else j.name in names
+
+        j.hold("bulk0")
+        j.post(("bulk0", 50), ("bulk0", 50))
+        j.refund(0, "first")
+        wait_for("the journal is named", is_named)
+        wait_for("the warning", lambda: "tercet journal amend --journal unique --unique-references" in j.tercet("status", own=False)[0])
+        for _ in range(2):
+            j.tercet("journal", "amend", "--unique-references")
+            wait_for("the journal is not named", lambda: is_named() is False)
+        assert len(j.booked("AMENDMENT")) == 2
+        assert "KEY_CONFLICT" in j.refund(1, "first", code=3)
+        j.refund(1, "second")
+        assert "KEY_CONFLICT" in j.refund(0, "second", code=3)
+        j.tercet("verify")
