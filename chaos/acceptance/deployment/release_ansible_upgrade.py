@@ -47,6 +47,15 @@ def load(ops):
         print(f"class {name}: {payer.result()} payments, none failed", flush=True)
 
 
+@contextlib.contextmanager
+def stating_level(machine, name, level):
+    """Meanwhile the running node's directory looks like one of this level."""
+    file = f"/var/lib/tercet/{name}/TOPOLOGY"
+    machine.sh(f"cp -p {file} /root/TOPOLOGY; sed -i 's/^level = .*/level = {level}/' {file}")
+    yield
+    machine.sh(f"cp -p /root/TOPOLOGY {file}")
+
+
 def runs(machine, unit):
     return machine.sh(f"/proc/{machine.pid(unit)}/exe --version")
 
@@ -58,7 +67,7 @@ def runs(machine, unit):
 def trial(dir):
     deb = package(dir)
     ops, nodes = boot(dir)
-    install_by_hand(ops, nodes, os.environ["TERCET_RELEASED_DEB"], is_level_two=True)
+    install_by_hand(ops, nodes, os.environ["TERCET_RELEASED_DEB"])
     old = ops.sh("cp /usr/bin/tercet released; mkdir old; mv tercet_*.deb old; tercet --version")
     shutil.copy(deb, ops.home)
     new = ops.sh("dpkg -i tercet_*.deb > /dev/null; cp -n /usr/share/tercet/ansible/example/* .; tercet --version")
@@ -70,8 +79,12 @@ def trial(dir):
     def upgraded():
         return {name for name, node in nodes.items() if runs(node, f"tercet@{name}") == new}
 
+    running = pids(nodes)
+    with stating_level(nodes["c1"], "c1", 4):
+        said = play(ops, f"{call} {PAUSE_GEO}", refusal="c1 is at level 4")
+    assert "0.5.0" in said and "--migrate" in said, said
+
     with load(ops):
-        running = pids(nodes)
         play(ops, f"{call} -e tercet_spare_seconds=3", refusal="cannot spare c1")
         assert pids(nodes) == running and {node.sh("tercet --version") for node in nodes.values()} == {old}
         call += f" {PAUSE_GEO}"

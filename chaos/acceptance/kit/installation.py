@@ -42,17 +42,13 @@ def boot(dir):
     return ops, nodes
 
 
-def install_by_hand(ops, nodes, deb, is_level_two=False):
-    """The release of level 2 has no timers, and no role `deliverer`."""
+def install_by_hand(ops, nodes, deb):
     on_each_node, on_ops = blocks_of("Install by hand")
     for machine in (ops, *nodes.values()):
         shutil.copy(deb, machine.home)
         machine.sh("dpkg -i tercet_*.deb")
     for name in ("topology.toml", "access.toml"):
         shutil.copy(EXAMPLE / name, ops.home)
-    if is_level_two:
-        on_ops = on_ops.replace(" tercet-backup-{prune,verify}.timer", "")
-        ops.sh("sed -i s/deliverer/reader/ access.toml")
     ops.sh(EDIT + CERTIFICATES)
     for node in nodes.values():
         node.sh(on_each_node)

@@ -5,6 +5,16 @@
   vars:
     tercet_require_gather_login: false
 
+- name: Check the level
+  hosts: tercet_nodes
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Check the level
+      ansible.builtin.import_role:
+        name: tercet
+        tasks_from: level
+
 - name: Find the package
   hosts: tercet_nodes:tercet_backup:tercet_monitoring
   gather_facts: false

@@ -12,8 +12,7 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} refuses payments of class {{ $labels.class }}."
           runbook_url: docs/monitoring.md#payments-are-refused
-      # For what comes and goes, what hits only some payments, and nodes of 0.2.0. It waits much longer than its window, so one fault does
-      # not fire it.
+      # For what comes and goes, and what hits only some payments. It waits much longer than its window, so one fault does not fire it.
       - alert: TercetAppendsRefused
         expr: sum by (job, reason) (rate(tercet_refusals_total{reason=~"PLACEMENT_UNREACHABLE|DISK_FULL|DISK_STALLED|ACCOUNTS_FULL|HOLDS_FULL"}[2m])) > 0
         for: 5m

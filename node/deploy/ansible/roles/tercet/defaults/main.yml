@@ -3,7 +3,7 @@
 
 # The directory with topology.toml.
 tercet_dir: "{{ tercet_topology_file | dirname }}"
-# The tercet of the machine that runs the playbooks. It must be 0.3.0 or newer, whatever the nodes run.
+# The tercet of the machine that runs the playbooks. Use the one that came with them.
 tercet_program: tercet
 # The deb, rpm or tarball. By default, it is the only one in that directory.
 tercet_package: ""
