@@ -23,7 +23,7 @@ use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use tercet_base::durable;
 use tercet_proto::topology::DiskSetting;
-use tercet_testbed::owned::{OutputDir, beginning};
+use tercet_testbed::owned::OutputDir;
 use tercet_testbed::program::find_tercet;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -133,7 +133,7 @@ fn conclusion(run: &Run, ended: Result<()>) -> Result<()> {
 /// Makes and reserves the directory for the report, before anything is measured.
 fn make_place(out: Option<&Path>, begun: OffsetDateTime) -> Result<OutputDir> {
     let out = out.map_or_else(|| new_directory(begun), |out| Ok(out.to_owned()))?;
-    let place = claim_dir(&out, &[PAGE, JSON], is_report)?;
+    let place = claim_dir(&out, &[PAGE, JSON])?;
     if out.join(JSON).exists() {
         bail!("--out: {} holds a report already", out.display());
     }
@@ -157,14 +157,6 @@ fn new_directory(begun: OffsetDateTime) -> Result<PathBuf> {
             ),
         })
         .context("too many runs in this second")?
-}
-
-/// Whether a file is the page or the JSON of a run of an earlier release, which kept no record of its files.
-fn is_report(path: &Path) -> bool {
-    let text = beginning(path, 64 << 10);
-    let is_page =
-        |of| text.contains(&format!("<header>Tercet</header><main>\n<h1>What this {of} carries</h1>"));
-    text.starts_with("{\n  \"format\": \"tercet-bench nvme ") || is_page("machine") || is_page("cluster")
 }
 
 fn begin_run(

@@ -41,9 +41,9 @@ impl Output {
 }
 
 /// Creates and reserves the directory of `--out`, in which these files will be written.
-pub(crate) fn claim_dir(dir: &Path, names: &[&str], is_own: Recogniser) -> Result<OutputDir> {
+pub(crate) fn claim_dir(dir: &Path, names: &[&str]) -> Result<OutputDir> {
     ensure_outside_data(dir).context("--out").context(WrongUsage)?;
-    OutputDir::claim(dir, PROGRAM, names, is_own).context("--out")
+    OutputDir::claim(dir, PROGRAM, names, |_| false).context("--out")
 }
 
 /// An error if making or using this file or directory would write into the data directory of a node.

@@ -35,8 +35,6 @@ const LABEL_LETTERS_MIN: i32 = 5;
 /// The most labels of a logarithmic axis.
 const LABELS_MAX: usize = 9;
 const LATENCY_AXIS: &str = "latency from the scheduled send time, ms";
-/// Its name up to release 0.3.0, by which the plots of those releases are recognised.
-const RELEASED_LATENCY_AXIS: &str = "latency from the due time, ms";
 /// A percentile axis as in HdrHistogram's plots: the quantile q lies at 1 / (1 - q), which spreads the tail out.
 pub(crate) const PERCENTILE_AXIS: Axis = Axis { name: "percentile", is_logarithmic: true };
 
@@ -122,12 +120,11 @@ pub(crate) fn throughput_and_latency(report: &Report, p99_limit_ms: f64) -> Plot
     }
 }
 
-/// Whether a file is the curve of a sweep or a [`sheet`], of this release or an earlier one.
+/// Whether a file is the curve of a sweep or a [`sheet`].
 pub(crate) fn is_own(path: &Path) -> bool {
     let text = beginning(path, 16 << 20);
     let plot = format!("<svg width=\"{0}\" height=\"{1}\" viewBox=\"0 0 {0} {1}\"", SIZE.0, SIZE.1);
-    let is_curve = text.starts_with(&plot)
-        && [LATENCY_AXIS, RELEASED_LATENCY_AXIS].iter().any(|axis| text.contains(&format!("\n{axis}\n")));
+    let is_curve = text.starts_with(&plot) && text.contains(&format!("\n{LATENCY_AXIS}\n"));
     let sheet = format!("<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{}\" height=", 2 * SIZE.0);
     let first = format!("fill=\"white\"/>\n<g transform=\"translate(0 0)\">{plot}");
     (is_curve || text.starts_with(&sheet) && text.contains(&first)) && text.trim_end().ends_with("</svg>")
@@ -408,7 +405,6 @@ mod tests {
         for (text, is_recognised) in [
             (curve.clone(), true),
             (sheet([&plot].into_iter()).unwrap(), true),
-            (curve.replace(LATENCY_AXIS, RELEASED_LATENCY_AXIS), true),
             (curve.replace(LATENCY_AXIS, "sales"), false),
             (curve + "my notes", false),
             ("<svg xmlns=\"http://www.w3.org/2000/svg\"></svg>".to_owned(), false),

@@ -107,12 +107,6 @@ impl Case {
     }
 }
 
-/// A client that passed the suite of an earlier release still passes, although it lacks what the protocol has gained since.
-fn warn_of_older_client(unknown: &str) -> Result<()> {
-    print(format!("warning    the client does not know {unknown}, which came with version 0.4.0"))?;
-    Ok(())
-}
-
 /// Judges the client behind the adapter `command` by these cases, or by all if none is named. Prints a line for each, and writes
 /// `history.jsonl`, `final.jsonl` and `adapter.log`.
 ///

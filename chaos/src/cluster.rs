@@ -5,8 +5,3 @@ pub mod packets;
 pub mod process;
 #[doc(hidden)]
 pub mod slow_flush;
-
-// Their paths in commit 0160162.
-pub use crate::members::{Member, Members};
-pub use crate::namespace;
-pub use tercet_testbed::child;

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
+use crate::blow::Blow;
 use crate::cluster::process::ProcessCluster;
 use crate::error::ClusterError;
 use crate::history::{Recorder, Takeover};
@@ -23,9 +24,6 @@ use crate::scenario::{Step, When};
 use crate::workload::JOURNAL;
 use aim::{Aimed, aim};
 use injector::Injector;
-
-// Their paths in commit 0160162.
-pub use crate::blow::{Blow, Party, Target, Wire};
 
 /// How long a step with `on = "acknowledgement"` waits for an acknowledgement.
 const ACKNOWLEDGEMENT_PATIENCE: Duration = Duration::from_secs(30);

@@ -38,22 +38,3 @@ pub mod run;
 pub mod scenario;
 pub mod sim;
 pub mod workload;
-
-// Their paths in commit 0160162.
-pub use sim::invariants;
-pub use tercet_testbed::proxy;
-
-/// The paths of commit 0160162 whose items have moved. This does not compile if one is lost.
-#[cfg(test)]
-#[expect(unused_imports, reason = "that they resolve is what is checked")]
-mod moved_paths {
-    use crate::cluster::child::{CHILD_COMMAND, Child, Nursery, describe};
-    use crate::cluster::namespace::{Needs, enter, is_inside};
-    use crate::cluster::process::ClusterError;
-    use crate::cluster::{Member, Members};
-    use crate::faults::{Blow, Party, Target, Wire};
-    use crate::invariants::Witness;
-    use crate::proxy::{Endpoint, Link, LinkCounts, LinkFault, LinkShape, Network, Pacer};
-    use crate::sim::node::{Common, EPOCH_US};
-    use crate::sim::plan::{Fault, FaultKind, NODES, ends, node_id};
-}

@@ -92,17 +92,13 @@ fn a_living_run_keeps_others_out() {
 }
 
 #[test]
-fn without_a_record_the_contents_decide() {
-    for (text, is_replaced) in [("ours, from an old release", true), ("notes", false)] {
+fn contents_decide_for_a_single_file_and_only_the_record_for_a_directory() {
+    for (text, is_own) in [("ours: a report", true), ("notes", false)] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("report");
         fs::write(&path, text).unwrap();
-        assert_eq!(OutputFile::claim(&path, "program", is_ours).is_ok(), is_replaced, "{text}");
-        assert_eq!(
-            claim(dir.path()).and_then(|run| run.write("report", b"new")).is_ok(),
-            is_replaced,
-            "{text}"
-        );
-        assert_eq!(fs::read_to_string(&path).unwrap(), if is_replaced { "new" } else { text });
+        assert_eq!(OutputFile::claim(&path, "program", is_ours).is_ok(), is_own, "{text}");
+        assert_eq!(claim(dir.path()).unwrap_err().kind(), ErrorKind::AlreadyExists, "{text}");
+        assert_eq!(fs::read_to_string(&path).unwrap(), text);
     }
 }

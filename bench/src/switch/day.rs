@@ -1,6 +1,4 @@
 //! The parts `lookups` and `seal`: commands whose time may grow with the payments of a business day.
-//!
-//! Invariant: nothing here needs level 4, so that release 0.3.0 can be measured with the same work.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;

@@ -88,7 +88,7 @@ impl Journal {
     pub(super) async fn set_timeout(&self, seconds: u32) -> Result<()> {
         let rules =
             Amendment { unique_references: true, hold_timeout_seconds: Some(seconds), ..Default::default() };
-        self.amend(&format!("timeout-{seconds}"), rules).await.context("time-outs of holds need level 4")
+        self.amend(&format!("timeout-{seconds}"), rules).await.context("setting the time-out of holds")
     }
 
     /// Books the payments or holds with these numbers in batches.

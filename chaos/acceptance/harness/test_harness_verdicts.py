@@ -218,9 +218,6 @@ def test_only_the_files_of_a_finished_or_dead_run_are_replaced(dir: Path) -> Non
         finally:
             living.kill()
     run(dir, [], "", PASS, r"checked +\d+ operations against \d+ entries on 5 of 5 replicas")
-    # Earlier releases wrote the same files, but no record of them.
-    (out / ".tercet-chaos-files").unlink()
-    run(dir, [], "", PASS, "verdict +PASS")
     (out / "report.html").write_text("notes\n")
     run(dir, [], "", REFUSED, "tercet-chaos: .*report.html was not written by")
     assert (out / "report.json").exists()

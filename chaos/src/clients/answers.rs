@@ -92,10 +92,6 @@ pub(super) async fn refusal_after_loss(stage: &Stage<'_>) -> Result<()> {
         let refuse = Action::Refuse(reason);
         if reason.retry() != Retry::SameRequest {
             let reply = pay_nowhere(stage, &[refuse]).await?;
-            if reason == Reason::ConditionFailed && matches!(reply, Reply::Unknown { .. }) {
-                super::warn_of_older_client(reason.as_str())?;
-                continue;
-            }
             require!(reply.is_refusal(reason), "{reason} as the only answer gave {reply}");
             let reply = pay_nowhere(stage, &[Action::Withhold, refuse]).await?;
             let is_right = match reason.settles_earlier_attempts() {

@@ -2,7 +2,6 @@
 
 use anyhow::{Context, Result};
 use prost::Message;
-use serde_json::Value;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
@@ -15,9 +14,6 @@ use super::reference;
 use super::stage::{DATE, PATIENT, Stage, payment, replied, request};
 use crate::output::print;
 use crate::workload::{JOURNAL, journal};
-
-/// The fields of these answers that version 0.3.0 did not have.
-const NEWER_FIELDS: [&str; 1] = ["availableToHold"];
 
 /// The entry that declares a participant's position, whose balance may not fall below `floor`.
 pub(super) fn position(account: &str, floor: Option<i64>) -> v1::Entry {
@@ -121,13 +117,10 @@ async fn look_ups(stage: &Stage<'_>) -> Result<()> {
     same::<v1::FindEntriesResponse>(stage, "FindEntries", &asked, "FindEntriesResponse").await
 }
 
-/// A hold with its own time-out, and the seqs of a span of time. They use a journal of their own, which older clients never read.
+/// A hold with its own time-out, and the seqs of a span of time. They use a journal of their own.
 async fn timed_calls(stage: &Stage<'_>) -> Result<()> {
     const NAME: &str = "timed";
     let observer = stage.cluster.observer();
-    if observer.topology().await?.level < u32::from(tercet_ledger::level::OWN_TIMEOUTS) {
-        return Ok(());
-    }
     let append = |entry: v1::Entry| v1::AppendRequest { journal: NAME.to_owned(), ..request(vec![entry]) };
     observer.create_journal(journal(NAME, v1::DurabilityClass::City)).await?;
     let permit = v1::Entry {
@@ -178,24 +171,9 @@ async fn same<M: Message + Default>(
         reply => return Err(Finding(format!("{method} gave {reply}")).into()),
     };
     let request = encode(request, &format!("{method}Request"))?;
-    let mut wanted = reference::call(stage.cluster.observer(), method, &request).await?;
-    for field in NEWER_FIELDS {
-        if !remove_field(&mut got.clone(), field) && remove_field(&mut wanted, field) {
-            super::warn_of_older_client(field)?;
-        }
-    }
+    let wanted = reference::call(stage.cluster.observer(), method, &request).await?;
     for (field, value) in wanted.as_object().context("an answer is no object")? {
         require!(got[field] == *value, "{method} gave {field} {} instead of {value}", got[field]);
     }
     Ok(())
-}
-
-/// Removes a field at every depth. Returns whether there was one.
-fn remove_field(value: &mut Value, name: &str) -> bool {
-    let (found, children) = match value {
-        Value::Object(fields) => (fields.remove(name).is_some(), fields.values_mut().collect()),
-        Value::Array(items) => (false, items.iter_mut().collect()),
-        _ => (false, Vec::new()),
-    };
-    children.into_iter().fold(found, |found, child| found | remove_field(child, name))
 }

@@ -33,13 +33,11 @@ use tercet_testbed::pki::Pki;
 use super::loop_disk::{Cache, LoopDisk};
 use super::packets::{self, PacketFilter};
 use super::slow_flush;
+use crate::error::ClusterError;
 use crate::members::{Member, Members};
 use crate::probe;
 use crate::scenario::{ClusterPlan, NetworkKind, Span};
 use tercet_testbed::proxy::{Endpoint, Network};
-
-// Their paths in commit 0160162.
-pub use crate::error::ClusterError;
 
 /// How long a process may take from its start until its first answer.
 const START_PATIENCE: Duration = Duration::from_secs(30);

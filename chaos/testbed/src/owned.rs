@@ -19,8 +19,8 @@ use tercet_base::durable::{self, Access, NewFile, OFlags};
 use tercet_base::hex;
 use tercet_proto::canonical::{Sha256, sha256};
 
-/// Decides from its contents whether a file or directory is an output of this program. It is asked about names that are not in the
-/// record (earlier releases kept none), and about files that a dead run was still writing.
+/// Decides from its contents whether a file or directory is an output of this program. It is asked about an [`OutputFile`], and
+/// about what a dead run was still writing in an [`OutputDir`].
 pub type Recogniser = fn(&Path) -> bool;
 
 /// First line of a record. Every other line is `FINGERPRINT NAME`.
@@ -33,7 +33,6 @@ const UNFINISHED: &str = "inode:";
 pub struct OutputDir {
     dir: PathBuf,
     program: String,
-    recognise: Recogniser,
     record: Mutex<Vec<Entry>>,
     _lock: Lock,
 }
@@ -65,15 +64,12 @@ impl OutputDir {
             if !exists(&path)? {
                 continue;
             }
-            if !is_own(&record, name, &path, recognise)? {
+            if !is_own(&record, name, &path)? {
                 return Err(foreign(&path, program));
-            }
-            if record.iter().all(|entry| entry.name != *name) {
-                record.push(Entry { fingerprint: contents(&path)?, name: (*name).to_owned() });
             }
         }
         let (dir, program) = (dir.to_owned(), program.to_owned());
-        Ok(Self { dir, program, recognise, record: Mutex::new(record), _lock: lock })
+        Ok(Self { dir, program, record: Mutex::new(record), _lock: lock })
     }
 
     /// The directory.
@@ -93,10 +89,9 @@ impl OutputDir {
             if !exists(&path)? {
                 continue;
             }
-            if is_own(&record, &entry.name, &path, self.recognise)? {
+            if is_own(&record, &entry.name, &path)? {
                 delete(&path)?;
             } else {
-                // Without its entry, a later run could recognise it as its own again.
                 changed.push(entry.clone());
             }
         }
@@ -177,7 +172,7 @@ impl OutputDir {
     /// The path of a name that is free or the program's own.
     fn replaceable(&self, record: &[Entry], name: &str) -> io::Result<PathBuf> {
         let path = self.dir.join(name);
-        if exists(&path)? && !is_own(record, name, &path, self.recognise)? {
+        if exists(&path)? && !is_own(record, name, &path)? {
             return Err(foreign(&path, &self.program));
         }
         Ok(path)
@@ -306,7 +301,7 @@ impl Drop for Lock {
 }
 
 /// Whether the existing `path` is what a run of the program left under this name.
-fn is_own(record: &[Entry], name: &str, path: &Path, recognise: Recogniser) -> io::Result<bool> {
+fn is_own(record: &[Entry], name: &str, path: &Path) -> io::Result<bool> {
     let found = path.symlink_metadata().map_err(at(path))?;
     if !found.is_file() && !found.is_dir() {
         return Ok(false);
@@ -314,7 +309,7 @@ fn is_own(record: &[Entry], name: &str, path: &Path, recognise: Recogniser) -> i
     let known: Vec<&String> =
         record.iter().filter(|entry| entry.name == name).map(|entry| &entry.fingerprint).collect();
     if known.is_empty() {
-        return Ok(recognise(path));
+        return Ok(false);
     }
     Ok(known.contains(&&identity(path)?) || known.contains(&&contents(path)?))
 }
