@@ -16,7 +16,7 @@ pub type Reply<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 
 /// The calls that clearing makes. They mean what the RPCs of the same names mean.
 pub trait Journals: Send + Sync {
-    /// The nodes and the level.
+    /// The nodes, and whether their site is alone.
     fn topology(&self) -> Reply<'_, v1::TopologyInfo>;
     /// The access table.
     fn access(&self) -> Reply<'_, v1::AccessTable>;

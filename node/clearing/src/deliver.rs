@@ -31,7 +31,6 @@ mod run;
 mod sort;
 mod targets;
 
-use tercet_ledger::level::{CLEARING_RULES, PAYMENT_RULES};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
@@ -81,36 +80,28 @@ async fn plans<'a>(
     if order.is_local || Mutant::PlansUnread.is_planted() {
         return Ok(None);
     }
-    // A node that has just started may not know the level yet.
-    let has_plans = once::is_taken(client, &journal.name, &delivery_key(1, "")).await?;
-    let has_level =
-        has_plans || journal.production || client.topology().await?.level >= CLEARING_RULES.into();
-    let needs = match journal.delivery.filter(|_| has_level) {
-        Some(facts) if facts.may_record => {
-            return Ok(Some(Plans { client, journal, facts, is_city: order.includes_city }));
-        }
-        Some(_) => "the role deliverer",
-        None => "level 4",
-    };
+    if let Some(facts) = journal.delivery.filter(|facts| facts.may_record) {
+        return Ok(Some(Plans { client, journal, facts, is_city: order.includes_city }));
+    }
     if journal.production {
         let why = format!(
-            "{} is a production journal, so a delivery must record its progress there, which needs {needs}. For a copy that no bank collects, give --local and another folder",
+            "{} is a production journal, so a delivery must record its progress there, which needs the role deliverer. For a copy that no bank collects, give --local and another folder",
             journal.name
         );
         return Err(Failure::new(FailureKind::Refused, why));
     }
     if order.adopts || !order.last_files.is_empty() {
-        return Err(Failure::input(format!(
-            "--last-file and --adopt use the progress in the journal, which needs {needs}"
-        )));
+        return Err(Failure::input(
+            "--last-file and --adopt use the progress in the journal, which needs the role deliverer",
+        ));
     }
-    let others = if has_plans {
+    let others = if once::is_taken(client, &journal.name, &delivery_key(1, "")).await? {
         ". The journal records another delivery, whose files have the same numbers and other contents"
     } else {
         ""
     };
     context.host.warn(&format!(
-        "only {} remembers how far this delivery is, so no standby can continue it: keeping that in the journal needs {needs}{others}",
+        "only {} remembers how far this delivery is, so no standby can continue it: keeping that in the journal needs the role deliverer{others}",
         order.out.display()
     ));
     Ok(None)
@@ -190,7 +181,7 @@ pub async fn deliver(context: Context<'_>, order: &Order) -> Result<Delivered, F
             declared_through: accounts.iter().map(|account| account.declared_seq).max().unwrap_or(0),
             has_originals: !order.originals.is_empty(),
             without_originals: order.without_originals,
-            has_payment_rules: client.topology().await?.level >= PAYMENT_RULES.into(),
+            has_payment_rules: true,
         },
         sorter: Sorter::new(sources),
         last_seq: folder.progress().seq,

@@ -42,6 +42,7 @@ mod history;
 mod init;
 mod input;
 mod keys;
+mod legacy;
 mod names;
 mod originals;
 mod paid;

@@ -3,10 +3,8 @@
 //! Invariant: "done before" rests on the receipt of an entry that did exactly this, never on a state that other entries could have left.
 
 use futures::TryStreamExt;
-use tercet_ledger::level;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::get_entry_request::By;
 
@@ -149,33 +147,6 @@ pub async fn newest(
 
 pub fn is_refused_as(error: &ClientError, reason: Reason) -> bool {
     error.refusal().is_some_and(|refusal| refusal.reason == reason)
-}
-
-/// Refuses what needs level 2 while a node speaks only level 1. That node would ignore a new option, and call a new kind invalid.
-///
-/// # Errors
-/// LEVEL_REFUSED for `field`, or why the cluster cannot be reached.
-pub async fn ensure_no_old_node(client: &dyn Journals, field: &str) -> Result<(), Failure> {
-    ensure_all_speak(client, level::PLAIN_NAMES, field).await
-}
-
-/// The same for any level.
-///
-/// # Errors
-/// As [`ensure_no_old_node`].
-pub async fn ensure_all_speak(client: &dyn Journals, level: u16, field: &str) -> Result<(), Failure> {
-    let topology = client.topology().await?;
-    let needed = u32::from(level);
-    match topology.nodes.iter().find(|node| topology.level < needed && (1..needed).contains(&node.speaks)) {
-        Some(old) => {
-            let why = format!(
-                "this needs level {needed}, and {} speaks level {}: upgrade every node, then run `tercet level raise`",
-                old.name, old.speaks
-            );
-            Err(Failure::refused(Refusal::new(Reason::LevelRefused, field, why)))
-        }
-        None => Ok(()),
-    }
 }
 
 /// The entries with the keys `PREFIX-1`, `PREFIX-2` and so on, refused ones included.

@@ -38,14 +38,11 @@ const SAMPLES_A_TOPOLOGY: u32 = 3;
 /// A voter has caught up if it holds what was committed so many samples ago. Its own status may be one calm poll old.
 const SAMPLES_TO_CATCH_UP: usize = 2;
 const AFTER_DENIAL: Duration = Duration::from_secs(30);
-/// The level from which nodes list their past events.
-pub(crate) const LISTING_LEVEL: u32 = 2;
 
 /// The cluster as it was last heard.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
     pub(crate) name: String,
-    pub(crate) level: u32,
     /// In the order of the topology.
     pub(crate) views: Vec<NodeView>,
     /// What was committed a few seconds ago. None: the console has just started.
@@ -213,7 +210,7 @@ impl Watch {
             }
         };
         state.cluster.unheard.clear();
-        (state.cluster.name, state.cluster.level) = (topology.cluster_name, topology.level);
+        state.cluster.name = topology.cluster_name;
         let place = |node: &v1::NodeInfo| (node.name.clone(), node.client.clone());
         if !state.nodes.iter().map(place).eq(topology.nodes.iter().map(place)) {
             *tasks = JoinSet::new();
@@ -282,18 +279,10 @@ impl Watch {
         self.state().cluster.hides_events = false;
         let (mut from, mut is_listed) = (now_us(), false);
         while self.answers(node) {
-            let level = self.state().cluster.level;
-            if !is_listed && level >= LISTING_LEVEL {
-                match self.client.list_events(endpoint).await {
-                    Ok(past) => {
-                        (from, is_listed) = (from.min(past.complete_from_us), true);
-                        let mut state = self.state();
-                        past.events.into_iter().for_each(|event| state.history.add_event(event));
-                    }
-                    Err(error) => {
-                        is_listed = error.refusal().is_some_and(|why| why.reason == Reason::MethodUnknown)
-                    }
-                }
+            if !is_listed && let Ok(past) = self.client.list_events(endpoint).await {
+                (from, is_listed) = (from.min(past.complete_from_us), true);
+                let mut state = self.state();
+                past.events.into_iter().for_each(|event| state.history.add_event(event));
             }
             let to = now_us();
             self.state().history.observed.entry(node.to_owned()).or_default().add(Span { from, to });

@@ -105,8 +105,8 @@ fn check_out(out: &Path, cluster_id: &str) -> Result<(), ExportError> {
 /// A journal's folder, locked.
 pub(crate) struct Folder {
     dir: PathBuf,
-    /// Earlier releases lock the directory. On NFS, only the lock of a file keeps other machines out.
-    _locks: [File; 2],
+    /// On NFS, only the lock of a file keeps other machines out.
+    _lock: File,
 }
 
 impl Folder {
@@ -121,12 +121,12 @@ impl Folder {
         }
         let file = durable::open(&dir.join(LOCK), Access::Ordinary, durable::OFlags::RDWR)
             .and_then(|file| file.sync_all().and_then(|()| durable::sync_dir(&dir)).map(|()| file));
-        let locks = [File::open(&dir).map_err(at(&dir))?, file.map_err(at(&dir))?];
-        locks.iter().try_for_each(File::try_lock).map_err(|error| match error {
+        let lock = file.map_err(at(&dir))?;
+        lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => ExportError::Busy(dir.clone()),
             TryLockError::Error(error) => at(&dir)(error),
         })?;
-        let folder = Self { dir: dir.clone(), _locks: locks };
+        let folder = Self { dir: dir.clone(), _lock: lock };
         match read_manifest(&dir, &empty.cluster_id)? {
             Some(manifest) if manifest.journal == empty.journal => Ok((folder, manifest)),
             Some(manifest) => {

@@ -44,10 +44,8 @@ pub async fn confirm<Look: Future<Output = Vec<NodeView>>>(
 fn has_undecided_link(group: &Group, views: &[NodeView]) -> bool {
     let status = |id| views.iter().find(|view| view.info.id == id)?.status.as_ref().ok();
     let link = |from, to| status(from)?.links.iter().find(|link| link.node_id == to);
-    // Whether a node reports links depends on its version, and on the level, which all nodes share.
-    let reporters = || views.iter().flat_map(|view| &view.status).filter(|status| !status.links.is_empty());
-    let will_report =
-        |id| status(id).is_some_and(|own| reporters().any(|other| other.version == own.version));
+    let is_probing = views.iter().flat_map(|view| &view.status).any(|status| !status.links.is_empty());
+    let will_report = |id| is_probing && status(id).is_some();
     let is_undecided = |from, to| match link(from, to).or_else(|| link(to, from)) {
         Some(link) => link.silent_ms > 0 && views::reaches(views, from, to),
         None => from != to && will_report(from),

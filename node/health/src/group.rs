@@ -179,9 +179,7 @@ impl Group {
             Some(node) if has_no_room(node) => Service::LeaderDisk,
             _ => of_city(&city, leader.alone),
         };
-        let is_joint = !(leader.joining_ids.is_empty() && leader.leaving_ids.is_empty());
-        // Release 0.2.0 only says that there are two halves.
-        let is_changing = is_joint || leader.message.starts_with("the members change");
+        let is_changing = !(leader.joining_ids.is_empty() && leader.leaving_ids.is_empty());
         let ids = || leader.replicas.iter().map(|replica| replica.node_id);
         let links = ids().flat_map(|from| ids().map(move |to| (from, to)));
         let is_unfit =
@@ -198,7 +196,7 @@ impl Group {
                 .collect(),
             is_changing,
             contact_timeout_ms,
-            halves: halves(views, leader).filter(|_| is_changing == is_joint),
+            halves: halves(views, leader),
             is_alone: leader.alone,
             may_degrade,
             city,

@@ -8,7 +8,7 @@
 //! | `losses` | the smallest losses that stop a class |
 //! | `confirm` | asks again until the answer rests on nothing stale; the only part that reads a clock |
 //!
-//! Invariants: [`Safety::of`] is a pure function of the nodes' statuses, and needs no field that release 0.2.0 lacks; a class needs what the
+//! Invariants: [`Safety::of`] is a pure function of the nodes' statuses; a class needs what the
 //! placement gate demands, by the gate's own function; of several groups the worst counts; what the leader hears counts, not what the
 //! observer reaches; a forecast counts only voters that have caught up.
 #![doc(hidden)]

@@ -341,15 +341,6 @@ fn an_earlier_look_discounts_a_voter_that_has_just_died_or_lacks_one_record() {
 }
 
 #[test]
-fn no_forecast_is_made_while_the_halves_of_a_change_are_not_known() {
-    let mut views = FIVE.views(&[Well; 5]);
-    leader(&mut views).message =
-        "the members change, and a commit needs a majority of the old and of the new voters".into();
-    let safety = Safety::of(&views, None);
-    assert_eq!((safety.verdict(), safety.spares(&ids(0b10))), (Verdict::Degraded, None));
-}
-
-#[test]
 fn a_stalled_disk_is_not_taken_for_a_network_fault() {
     for (stalled_ms, trouble) in [(0, Trouble::CutOff), (5_000, Trouble::TakesNoEntries)] {
         let mut views = FIVE.views(&[Well, CutOff, Well, Well, Well]);

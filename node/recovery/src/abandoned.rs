@@ -10,7 +10,6 @@ use std::sync::LazyLock;
 use tercet_base::hex::encode as hex;
 use tercet_ledger::epoch::{Contact, Epoch, Record, Start};
 use tercet_ledger::ledger::{describe_history, history_id};
-use tercet_ledger::level;
 use tercet_ledger::old_ends::{self, End as _};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
@@ -49,8 +48,6 @@ pub struct Abandoned {
     pub stored: v1::AbandonedHistory,
     /// False for a takeover below level 4, of which the cluster only has the certificate.
     pub is_tracked: bool,
-    /// Whether the cluster records its ends, and can open it again after a salvage has closed it.
-    pub records_ends: bool,
     /// The takeover. A restore is described like one without survivors.
     pub record: Record,
     /// The epoch whose log was carried on.
@@ -58,7 +55,7 @@ pub struct Abandoned {
 }
 
 impl Abandoned {
-    fn tracked(stored: v1::AbandonedHistory, records_ends: bool) -> Option<Self> {
+    fn tracked(stored: v1::AbandonedHistory) -> Option<Self> {
         let base = Epoch { number: stored.epoch, id: stored.epoch_id.as_ref().try_into().ok()? };
         let start = |end: &v1::abandoned_history::restore::LogEnd| Start {
             last: LogPoint { term: end.term, index: end.index },
@@ -81,7 +78,7 @@ impl Abandoned {
                 confirmed_by: Vec::new(),
             },
         };
-        Some(Self { stored, is_tracked: true, records_ends, record, base })
+        Some(Self { stored, is_tracked: true, record, base })
     }
 
     pub fn untracked(record: Record, base: Epoch) -> Self {
@@ -96,7 +93,6 @@ impl Abandoned {
                 ..Default::default()
             },
             is_tracked: false,
-            records_ends: false,
             record,
             base,
         }
@@ -244,36 +240,18 @@ pub fn owner_of(all: &[Abandoned], cluster: &str, epoch: Epoch) -> Option<usize>
     old_ends::owner_of(all.iter().map(|one| &one.stored), &cluster_id, epoch)
 }
 
-/// What the leader has recorded. It is empty below level 4.
+/// What the leader has recorded.
 pub(crate) async fn recovery(client: &dyn Control) -> Result<v1::Recovery, Error> {
-    recovery_with(client, v1::GetRecoveryRequest::default()).await
-}
-
-pub(crate) async fn recovery_with(
-    client: &dyn Control,
-    request: v1::GetRecoveryRequest,
-) -> Result<v1::Recovery, Error> {
-    let speaks = |node: &v1::NodeInfo| node.speaks >= level::RECOVERY.into();
-    let topology = client.topology().await?;
-    // A node that has just joined may not know the level yet, so the leader is asked unless old nodes may answer.
-    let may_track = topology.level >= level::RECOVERY.into()
-        || topology.nodes.iter().all(|node| node.speaks == 0 || speaks(node));
-    match if may_track { client.recovery(request).await } else { Ok(v1::Recovery::default()) } {
-        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::LevelRefused => {
-            Ok(v1::Recovery::default())
-        }
-        answer => Ok(answer?),
-    }
+    Ok(client.recovery(v1::GetRecoveryRequest::default()).await?)
 }
 
 /// Asks the cluster for its abandoned histories, the oldest first.
 pub async fn all(client: &dyn Control) -> Result<Vec<Abandoned>, Error> {
     let recovery = recovery(client).await?;
-    let records_ends = recovery.level >= level::RECORDED_ENDS.into();
     let tracked: Vec<_> = recovery
         .histories
         .into_iter()
-        .map(|stored| Abandoned::tracked(stored, records_ends))
+        .map(Abandoned::tracked)
         .collect::<Option<_>>()
         .ok_or(Error::UnreadableRecord)?;
     let newest = certified(client, 0).await?.map_or(0, |record| record.number());
@@ -297,8 +275,8 @@ async fn certified(client: &dyn Control, epoch: u64) -> Result<Option<Record>, E
     }
 }
 
-/// Tells the cluster where a directory ends that is about to be set aside. `is_final`: it is fenced and whole. Nothing is recorded below
-/// level 5.
+/// Tells the cluster where a directory ends that is about to be set aside. `is_final`: it is fenced and whole. Nothing is recorded of
+/// a history that is not tracked.
 pub async fn record_end(
     client: &dyn Control,
     history: &Abandoned,
@@ -306,7 +284,7 @@ pub async fn record_end(
     is_final: bool,
 ) -> Result<(), Error> {
     end.set_basis(if is_final { Basis::Fenced } else { Basis::Seen });
-    if history.records_ends
+    if history.is_tracked
         && end.groups.iter().any(|last| last.index > 0)
         && !old_ends::is_recorded(&history.stored, &end)
     {

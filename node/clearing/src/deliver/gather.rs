@@ -10,7 +10,6 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use tercet_iso20022::message::MessageType;
 use tercet_proto::client::ClientError;
-use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
@@ -22,7 +21,6 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::holds::{HoldCache, booked_as, fill};
 use crate::import::sources::Sources;
-use crate::once::is_refused_as;
 
 /// So many entries share a thread for their messages, and the look-ups for their reversals.
 const CHUNK_ENTRIES: usize = 256;
@@ -39,17 +37,6 @@ pub(super) struct Gatherer<'a> {
     has_payment_rules: bool,
     /// What is read and not sorted yet.
     items: VecDeque<Result<Item, ClientError>>,
-}
-
-fn with_advice(error: ClientError) -> Failure {
-    let is_too_old = is_refused_as(&error, Reason::LevelRefused);
-    let mut failure = Failure::from(error);
-    if is_too_old {
-        failure
-            .message
-            .push_str("; --class city needs no level, and also delivers what a takeover may give up");
-    }
-    failure
 }
 
 impl<'a> Gatherer<'a> {
@@ -126,7 +113,7 @@ impl<'a> Gatherer<'a> {
             let open = if has_more { self.take_open_return() } else { None };
             let mut is_full = false;
             while !is_full && let Some(item) = self.items.pop_front() {
-                sorter.sort(item.map_err(with_advice)?, batch)?;
+                sorter.sort(item?, batch)?;
                 is_full = batch.is_full();
             }
             self.items.extend(open.map(Ok));

@@ -29,7 +29,8 @@ pub(super) struct Terms {
     pub(super) declared_through: u64,
     pub(super) has_originals: bool,
     pub(super) without_originals: bool,
-    /// Whether the files follow the model of a payment, as they do from level 5 on.
+    /// Whether the files follow the model of a payment, as those of every new plan do. A plan that was stored below level 5
+    /// lacks it, and its files are written again byte for byte.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_payment_rules: bool,
 }

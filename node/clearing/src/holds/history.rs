@@ -1,20 +1,18 @@
-//! What has become of a hold, from the entries that link to it. This works at every level.
+//! What has become of a hold, from the entries that link to it. This also serves holds without a stored fate.
 //!
 //! Invariant: the fate is never ENDED or unspecified, and says whether a voided or expired hold was partly posted.
 
 use futures::TryStreamExt;
 use tercet_proto::client::ClientError;
-use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
 
 use super::{booked_as, linked_key};
 use crate::context::Journals;
-use crate::once::is_refused_as;
 use crate::records::is_timeout;
 
-/// Up to this many entries after a hold are read. More are searched, which scans whole dates below level 4.
+/// Up to this many entries after a hold are read. More are searched.
 const MAX_READ_ENTRIES: u64 = 2_000;
 
 /// A hold's fate, and the entries that have led to it.
@@ -120,7 +118,7 @@ impl HoldHistory {
     }
 }
 
-/// The entries with a hold's key, by seq. None: the cluster has no search, or the searched dates do not reach back to the hold.
+/// The entries with a hold's key, by seq. None: the searched dates do not reach back to the hold.
 async fn search(
     client: &dyn Journals,
     journal: &str,
@@ -133,15 +131,7 @@ async fn search(
         from_date: stored.accounting_date.clone(),
         ..Default::default()
     };
-    let mut entries = match client.find_entries(&request).await {
-        Err(error)
-            if is_refused_as(&error, Reason::LevelRefused)
-                || is_refused_as(&error, Reason::MethodUnknown) =>
-        {
-            return Ok(None);
-        }
-        found => found?.entries,
-    };
+    let mut entries = client.find_entries(&request).await?.entries;
     entries.sort_by_key(|found| found.seq);
     Ok(entries.iter().any(|found| found.seq == stored.seq).then_some(entries))
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use tercet_ledger::level;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::{ClientError, Found};
 use tercet_proto::reason::Reason;
@@ -42,10 +41,6 @@ pub(super) struct Books<'a> {
     pub(super) found: Option<v1::Journal>,
     pub(super) calendar: Calendar,
     pub(super) head_seq: u64,
-    /// Whether the nodes index references, so that a search does not scan its dates.
-    pub(super) is_indexed: bool,
-    /// Whether the cluster is at the level from which delivery joins the shares of a return, and names a payment's definition.
-    pub(super) has_payment_rules: bool,
     pub(super) answers: Option<Answers<'a>>,
     pub(super) currencies: Vec<CurrencySpec>,
     pub(super) banks: Arc<Banks>,
@@ -78,9 +73,7 @@ impl<'a> Books<'a> {
             Some(found) => Calendar::read(client, found).await?,
             None => Calendar::default(),
         };
-        let level = client.topology().await?.level;
         Ok(Self {
-            has_payment_rules: level >= level::PAYMENT_RULES.into(),
             answers: None,
             reserved: if found.as_ref().is_some_and(|it| it.production) {
                 reserved_accounts(&accounts)
@@ -89,7 +82,6 @@ impl<'a> Books<'a> {
             },
             has_settlement_account: !declared.is_empty(),
             calendar,
-            is_indexed: level >= level::CLEARING_RULES.into(),
             head_seq: found.as_ref().and_then(|found| found.head.as_ref()).map_or(0, |head| head.seq),
             currencies: found.as_ref().map(currencies_of).unwrap_or_default(),
             banks: Arc::new(Banks::new(&accounts, &system)),
@@ -108,7 +100,7 @@ impl<'a> Books<'a> {
 
     /// Whether the journal records the rejections of transactions with this date. Those of a closed date cannot be booked anyway.
     pub(super) fn records_rejections(&self, date: BusinessDate) -> bool {
-        self.has_payment_rules && self.calendar.today.is_some() && !self.calendar.is_closed(date)
+        self.calendar.today.is_some() && !self.calendar.is_closed(date)
     }
 
     /// The entry that has a key.
@@ -151,15 +143,15 @@ impl<'a> Books<'a> {
         self.client.read(v1::ReadRequest { journal, from_seq, to_seq, ..Default::default() })
     }
 
-    /// The entries with one of these references or keys. The node may leave out those before `from_seq`. None: level 1 has no search.
+    /// The entries with one of these references or keys. The node may leave out those before `from_seq`.
     pub(super) async fn find(
         &self,
         references: &[impl AsRef<str>],
         (from, to): Dates,
         from_seq: u64,
-    ) -> Result<Option<Found>, ClientError> {
+    ) -> Result<Found, ClientError> {
         if references.is_empty() {
-            return Ok(Some(Found::default()));
+            return Ok(Found::default());
         }
         let request = v1::FindEntriesRequest {
             journal: self.journal.clone(),
@@ -170,10 +162,8 @@ impl<'a> Books<'a> {
             ..Default::default()
         };
         match self.client.find_entries(&request).await {
-            Err(error) if is_refused_as(&error, Reason::DayNotFound) => Ok(Some(Found::default())),
-            Err(error) if is_refused_as(&error, Reason::LevelRefused) => Ok(None),
-            Err(error) if is_refused_as(&error, Reason::MethodUnknown) => Ok(None),
-            found => found.map(Some),
+            Err(error) if is_refused_as(&error, Reason::DayNotFound) => Ok(Found::default()),
+            found => found,
         }
     }
 

@@ -106,7 +106,6 @@ causes! {
 
     // The payment of a return.
     NoPayment: Pending, "NARR", "no booked payment has the references and banks of this return";
-    NoSearch: Pending, "NARR", "the payment has another key, and a search for it needs `tercet level raise`";
     SeveralPayments: Pending, "NARR", "several booked payments have the references of this return";
     NotPaid: Recorded, "AGNT", "the returning bank did not receive the payment";
     NotReturnable: Pending, "NARR", "the payment is not from bank to bank in one currency: its program has to return it";

@@ -18,15 +18,14 @@ use super::details::{self, Details};
 use super::input::{Instruction, Part};
 use super::keys::{Key, Mark, is_given};
 use super::paid::{Division, Paid};
-use super::payload::{self, Kept, asked_date};
+use super::payload::{self, asked_date};
 use crate::participants::{Banks, bank_name};
 
 /// A request ends with the entry whose payload reaches this sum.
 pub(super) const PAYLOAD_BYTES: usize = 1 << 20;
 
-/// Maximum number of entries of one return, and that below level 5. They share a request, and each has the payload.
+/// Maximum number of entries of one return. They share a request, and each has the payload.
 const MAX_SHARES: usize = 256;
-const MAX_SHARES_DELIVERED_SINGLY: usize = 16;
 
 /// The date and the amount of a transaction that may be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -191,13 +190,10 @@ impl<'a> Draft<'a> {
     }
 
     /// The REVERSALs that return a payment. They have its references, by which banks know both, and the RtrId as the instruction's.
-    ///
-    /// Delivery finds a withheld text by its amount, which no share has unless the shares `are_joined`.
     pub(super) fn of_return(
         back: &'a Instruction<'a>,
         terms: Terms,
         division: Division,
-        are_joined: bool,
     ) -> Result<Self, Cause> {
         let mut shares = division.shares.iter().take(MAX_SHARES + 1).map(|(paid, share)| {
             let terms = Terms { amount: Amount { minor_units: *share, ..terms.amount }, ..terms };
@@ -221,11 +217,7 @@ impl<'a> Draft<'a> {
         {
             return Err(objection.unwrap_or(cause));
         }
-        let most = match Kept::of_entry(&first) {
-            _ if are_joined => MAX_SHARES.min(PAYLOAD_BYTES / first.payload.len().max(1)),
-            Kept::Withheld { .. } => 1,
-            _ => MAX_SHARES_DELIVERED_SINGLY,
-        };
+        let most = MAX_SHARES.min(PAYLOAD_BYTES / first.payload.len().max(1));
         let bar = objection.or(paid.disagreement(back));
         let bar = bar.or(paid.is_payer_unknown.then_some(Cause::PayerUnknown));
         let bar = bar.or((division.shares.len() > most).then_some(Cause::NotDivisible));
@@ -314,7 +306,6 @@ pub(super) fn example_return(back: Instruction<'_>, paid: Paid, amount: i64) -> 
         back,
         example_terms(back),
         Division { shares: vec![(paid, amount)], ..Division::default() },
-        true,
     )
     .unwrap()
 }

@@ -35,9 +35,7 @@ pub(super) async fn find(
     // Payments of the return's date may have been rolled to the next one.
     let to = back.date.filter(|date| books.calendar.is_closed(*date));
     let id = Some(back.original.message_id).filter(|id| id.len() <= 140);
-    let Some(searched) = books.find(id.as_slice(), (None, to), 0).await? else {
-        return Ok(Err(Cause::NoSearch));
-    };
+    let searched = books.find(id.as_slice(), (None, to), 0).await?;
     let mut keys = BTreeSet::new();
     for date in &searched.period.dates {
         for account in books.banks.accounts_of(bank) {

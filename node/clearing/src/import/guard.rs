@@ -6,7 +6,6 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use tercet_calendar::plus_days;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
@@ -20,6 +19,7 @@ use super::entries::{Draft, mark_of_return};
 use super::history::History;
 use super::input::Instruction;
 use super::keys::Key;
+use super::legacy::Legacy;
 use super::repetitions::{self, Fingerprints, Shared};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot, drafts};
 use super::twins::{Finding, Kinship, by_holder, judge};
@@ -35,8 +35,6 @@ const CLAIM_POLL: Duration = Duration::from_millis(50);
 /// search has shown a reversal.
 const ALWAYS_ASKED: usize = 4_000;
 
-/// An inbox that version 0.3.0 has answered more days ago than these has only payments of closed dates.
-const STRICT_DAYS: i32 = 40;
 /// So many earlier entries are compared with a payment that looks repeated.
 const LOOKALIKES: usize = 4;
 
@@ -50,25 +48,29 @@ pub(super) struct Guard<'b> {
     known: usize,
     /// The keys of the notes that name the definitions of this import's messages.
     definitions: HashSet<String>,
-    /// By the reference of a date's claims: whether version 0.3.0 has imported anything on it.
-    strict_dates: HashMap<String, bool>,
+    pub(super) legacy: Legacy<'b>,
 }
 
 impl<'b> Guard<'b> {
     pub(super) fn new(books: &'b Books<'b>) -> Self {
-        let (has_claimed, known, definitions, strict_dates) = Default::default();
+        let (has_claimed, known, definitions) = Default::default();
         let history = History::new(books);
-        Self { books, history, date: books.calendar.today, has_claimed, known, definitions, strict_dates }
+        Self {
+            books,
+            history,
+            date: books.calendar.today,
+            has_claimed,
+            known,
+            definitions,
+            legacy: Legacy::new(books),
+        }
     }
 
-    /// Looks up what the journal has of new slots, and keeps a payment refused that version 0.3.0 may have refused for its `TillTm`.
+    /// Looks up what the journal has of new slots.
     pub(super) async fn begin(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
         for Draft { it, bar, .. } in slots.iter_mut().filter_map(Slot::draft_mut) {
-            if it.particulars.has_till_time && !it.is_confirmed() && bar.is_none() {
-                let is_answered =
-                    self.books.answers.iter().any(|answers| answers.said(it.part).has_till_time);
-                *bar = (is_answered || self.may_be_refused_before(it.sent_on()).await?)
-                    .then_some(Cause::RefusedAsTimed);
+            if bar.is_none() {
+                *bar = self.legacy.refusal_as_timed(it).await?;
             }
         }
         self.recall(slots).await?;
@@ -84,27 +86,6 @@ impl<'b> Guard<'b> {
             self.judge(slots).await?;
         }
         Ok(())
-    }
-
-    /// Whether version 0.3.0 has imported into the journal since this date. What it refused is not in the journal, and may have been sent again.
-    pub(super) async fn may_be_refused_before(
-        &mut self,
-        since: Option<BusinessDate>,
-    ) -> Result<bool, ClientError> {
-        let Some((since, today)) = since.zip(self.books.calendar.today) else { return Ok(false) };
-        let dates = (0..STRICT_DAYS).filter_map(|back| plus_days(today, -back));
-        let dates = Vec::from_iter(dates.take_while(|date| *date >= since.min(today)).map(claims::reference));
-        let unknown = Vec::from_iter(dates.iter().filter(|date| !self.strict_dates.contains_key(*date)));
-        let found = self.books.find(&unknown, (None, None), 0).await?;
-        for date in unknown {
-            let is_strict =
-                |entry: &v1::Entry| entry.key.starts_with(date) && claims::is_of_strict_release(entry);
-            // A cluster without a search cannot tell.
-            let is_strict =
-                found.as_ref().is_none_or(|it| it.entries.iter().flat_map(|it| &it.entry).any(is_strict));
-            self.strict_dates.insert(date.clone(), is_strict);
-        }
-        Ok(dates.iter().any(|date| self.strict_dates[date]))
     }
 
     /// Decides the drafts that are known or duplicates, as far as the history goes.
@@ -150,7 +131,7 @@ impl<'b> Guard<'b> {
                     let newest =
                         |wanted| kin.iter().filter(|(it, _)| *it == wanted).map(|(_, seq)| *seq).max();
                     draft.similar = newest(Kinship::Similar).or(draft.similar);
-                    self.earlier_rejection(draft.it, |wanted| newest(wanted).is_some()).await?
+                    self.legacy.earlier_rejection(draft.it, |wanted| newest(wanted).is_some()).await?
                 }
             };
             match cause {
@@ -168,24 +149,6 @@ impl<'b> Guard<'b> {
             draft.bar = draft.bar.or_else(|| self.history.rejections.find(draft.it));
         }
         Ok(())
-    }
-
-    /// The rejection that an earlier release, which recorded none, has answered or may have answered for an entry of some kinship.
-    async fn earlier_rejection(
-        &mut self,
-        it: &Instruction<'_>,
-        has: impl Fn(Kinship) -> bool,
-    ) -> Result<Option<Cause>, ClientError> {
-        let place = if it.part.message().is_some() { it.position } else { it.line as usize };
-        let was_duplicate =
-            || self.books.answers.iter().any(|answers| answers.said(it.part).duplicates.contains(&place));
-        let cause = if has(Kinship::Released) && was_duplicate() {
-            Some(Cause::RejectedBefore(0))
-        } else {
-            (has(Kinship::SharesTxId) && self.may_be_refused_before(it.sent_on()).await?)
-                .then_some(Cause::RefusedAsTwin)
-        };
-        Ok(cause.filter(|_| !it.is_confirmed()))
     }
 
     /// A hold with what has become of it, which a read does not tell.
@@ -398,7 +361,7 @@ impl<'b> Guard<'b> {
         slots: &mut [Slot<'_>],
         since: Option<BusinessDate>,
     ) -> Result<(), ClientError> {
-        if self.books.is_indexed && self.known + slots.len() > ALWAYS_ASKED {
+        if self.known + slots.len() > ALWAYS_ASKED {
             let known = slots.iter_mut().filter_map(Slot::outcome).filter(|outcome| outcome.is_known);
             let known = known.filter_map(|outcome| Some((outcome.verdict.entry?.seq, outcome.key.as_str())));
             self.history.find_reversals(&known.collect::<Vec<_>>(), since).await?;

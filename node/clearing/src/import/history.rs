@@ -1,7 +1,7 @@
 //! Finds the entries that share a mark with a draft, without a look-up for each.
 //!
 //! An import searches the open dates until reading them once would be cheaper. Both fill one index, which then follows the journal. Frozen
-//! dates are only searched. From level 4 a search costs the same however large a date is; below, it scans the open date.
+//! dates are only searched. A search costs the same however large a date is.
 //!
 //! Invariants: after [`History::gather`], the index has every entry up to `head` that shares a mark with those drafts and lies in their
 //! dates; it takes 8 bytes for a mark, and nothing for a frozen date but what was found.
@@ -19,7 +19,7 @@ use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, Dates};
 use super::calendar::date_text;
-use super::claims::{self, Claims, WantedMarks};
+use super::claims::{Claims, WantedMarks};
 use super::entries::{self, Draft};
 use super::keys::{Key, Mark, has_only_position, is_given};
 use super::payload::asked_date;
@@ -31,8 +31,8 @@ use crate::holds::linking_to;
 use crate::once;
 use crate::participants::Banks;
 
-/// This many scans of the open dates take about as long as reading them.
-const SCANS_PER_READ: u64 = 16;
+/// This many searches are made however small the open dates are.
+const MIN_SEARCHES: u64 = 16;
 /// A search in the nodes' index takes about as long as reading this many entries.
 const ENTRIES_PER_SEARCH: u64 = 2_000;
 /// All banks may use the same references if those are this short. So the first search asks for few of them, and a later one for as many as
@@ -40,8 +40,6 @@ const ENTRIES_PER_SEARCH: u64 = 2_000;
 const SHORT_REFERENCE_BYTES: usize = 8;
 const SHORT_REFERENCES: usize = 64;
 const FOUND_ENTRIES: usize = 8_192;
-/// Below level 4, only this many of an import's first transactions are looked for in frozen dates without a special reason.
-const ALWAYS_SEARCHED: usize = 4_000;
 /// A payment of a frozen date is looked for in so many days after it, to which it may have been rolled.
 const ROLLED_DAYS: i32 = 10;
 /// One read takes in so many unwanted entries in a row, and so many in all.
@@ -97,7 +95,7 @@ pub(super) struct History<'b> {
     /// The searches of the open dates so far, and the number that the announced transactions will bring them to.
     searches: u64,
     expected_searches: u64,
-    /// Of the previous date and of today, once they were needed. Only from level 4.
+    /// Of the previous date and of today, once they were needed.
     earlier_claims: [Option<EarlierClaims>; 2],
     gathered: usize,
     /// The participants that this import has seen under another name.
@@ -134,16 +132,14 @@ impl<'b> History<'b> {
 
     /// The number of searches that cost as much as reading the open dates.
     fn searches_per_read(&self, with_previous: bool) -> u64 {
-        let Books { calendar, head_seq, is_indexed, .. } = self.books;
+        let Books { calendar, head_seq, .. } = self.books;
         let first = calendar.first_seqs.map_or(1, |seqs| seqs[usize::from(!with_previous)]);
-        let indexed = if *is_indexed { head_seq.saturating_sub(first) / ENTRIES_PER_SEARCH } else { 0 };
-        indexed.max(SCANS_PER_READ)
+        (head_seq.saturating_sub(first) / ENTRIES_PER_SEARCH).max(MIN_SEARCHES)
     }
 
-    /// Looks for the twins of drafts. Those of a closed date cannot be booked, so where searches are costly they wait for `is_refused`.
-    pub(super) async fn gather(&mut self, drafts: &[&Draft<'_>], is_refused: bool) -> Result<(), Failure> {
+    /// Looks for the twins of drafts. If they `are_refused`, it does not matter what only makes them look repeated.
+    pub(super) async fn gather(&mut self, drafts: &[&Draft<'_>], are_refused: bool) -> Result<(), Failure> {
         let (banks, calendar) = (&self.books.banks, self.books.calendar);
-        let is_cheap = self.books.is_indexed || self.gathered < ALWAYS_SEARCHED;
         self.gathered += drafts.len();
         for draft in drafts.iter().filter(|draft| !banks.is_own_name(draft.it.debited_agent)) {
             self.renamed.insert(banks.participant(draft.it.debited_agent).into_owned());
@@ -151,52 +147,40 @@ impl<'b> History<'b> {
         let (mut recent, mut older, mut dated) = (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
         let (mut marks, mut with_previous) = (HashSet::new(), false);
         for draft in drafts.iter().filter(|draft| draft.marks().next().is_some()) {
-            let is_closed = calendar.is_closed(draft.date);
-            if is_closed && !is_cheap && !is_refused {
-                continue;
-            }
             let (of_date, of_all_dates) = match &draft.entry.link {
                 Some(link) => ("", link.key.as_str()),
                 None => (draft.it.tx_id, draft.it.uetr),
             };
-            // A program may have booked the UETR under any key. Without an index, a large import reads the previous date for that.
             let looks_back = is_given(of_all_dates)
                 && (draft.entry.link.is_some()
-                    || !is_cheap
                     || banks.has_aliases(draft.it.debited_agent)
                     || self.renamed.contains(&*banks.participant(draft.it.debited_agent)));
             with_previous |= looks_back || Some(draft.date) < calendar.today;
             marks.extend(draft.marks());
             recent.extend([of_date, of_all_dates].into_iter().filter(|it| is_given(it)));
-            older.extend(Some(of_all_dates).filter(|it| is_given(it) && (is_cheap || looks_back)));
-            if is_closed && is_given(of_date) {
+            // A program may have booked the UETR under any key, and on any date.
+            older.extend(Some(of_all_dates).filter(|it| is_given(it)));
+            if calendar.is_closed(draft.date) && is_given(of_date) {
                 dated.entry(draft.date).or_default().push(of_date);
             }
         }
-        // What only makes a payment look repeated is searched for where that is cheap, and else found in what it reads anyway.
+        // What only makes a payment look repeated is searched for, too.
         let payments = drafts.iter().filter(|draft| draft.entry.link.is_none()).map(|draft| draft.it);
-        for it in payments.filter(|it| !is_refused && !it.part.id.is_empty()) {
+        for it in payments.filter(|it| !are_refused && !it.part.id.is_empty()) {
             let references = [
                 is_given(it.instruction_id).then_some(it.end_to_end_id),
                 it.is_date_of_creation.then(|| repetitions::reference_in_message(it.tx_id, it.end_to_end_id)),
             ];
             for reference in references.into_iter().flatten().filter(|reference| is_given(reference)) {
                 recent.push(reference);
-                older.extend(is_cheap.then_some(reference));
+                older.push(reference);
             }
-            with_previous |= it.is_date_of_creation && !is_cheap;
         }
         if marks.is_empty() && recent.is_empty() {
             return Ok(());
         }
-        let notes = [calendar.previous, calendar.today].into_iter().flatten().map(claims::reference);
-        let notes: Vec<String> = notes.collect();
         let marks = WantedMarks::new(marks);
-        if self.books.is_indexed {
-            self.open_earlier_claims(with_previous, &marks).await?;
-        } else {
-            recent.splice(..0, notes.iter().map(String::as_str));
-        }
+        self.open_earlier_claims(with_previous, &marks).await?;
         self.search_or_read(&recent, with_previous, &marks).await?;
         // What is left of the dates before today.
         let last = calendar.previous.filter(|_| !with_previous);
@@ -222,7 +206,7 @@ impl<'b> History<'b> {
             dates.filter(|date| self.books.records_rejections(*date) && self.rejections_of.insert(*date));
         let references = Vec::from_iter(new.map(rejections::reference));
         for references in references.chunks(MAX_FIND_REFERENCES) {
-            let found = self.books.find(references, (None, None), 0).await?.unwrap_or_default();
+            let found = self.books.find(references, (None, None), 0).await?;
             found.entries.iter().flat_map(|it| &it.entry).for_each(|entry| self.rejections.observe(entry));
         }
         Ok(())
@@ -370,7 +354,7 @@ impl<'b> History<'b> {
         Ok(last)
     }
 
-    /// Returns false if it has stopped early: the cluster's level has no search, or the searches of the open dates would exceed `budget`.
+    /// Returns false if it has stopped early, because the searches of the open dates would exceed `budget`.
     async fn search(
         &mut self,
         references: &[&str],
@@ -385,7 +369,7 @@ impl<'b> History<'b> {
                 return Ok(false);
             }
             let batch = batches.take();
-            let Some(found) = self.books.find(batch, dates, 0).await? else { return Ok(false) };
+            let found = self.books.find(batch, dates, 0).await?;
             batches.adapt(batch, found.entries.len());
             found.entries.iter().for_each(|stored| self.learn(stored, Some(marks)));
             self.searches += u64::from(budget.is_some());

@@ -1,17 +1,14 @@
 //! `tercet import --init`: makes what the files need and the journal lacks.
 //!
-//! Invariants: nothing is made before it is known that the cluster's level allows all of it; each step asks the journal what is missing, so
-//! a run that was killed is continued by the next; only transactions without a fault count, because nothing of this can be undone.
+//! Invariants: each step asks the journal what is missing, so a run that was killed is continued by the next;
+//! only transactions without a fault count, because nothing of this can be undone.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use tercet_iso20022::message::MessageType;
 use tercet_iso20022::write::derived_id;
-use tercet_ledger::level;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
-use tercet_proto::client::ClientError;
 use tercet_proto::limits::{MAX_CURRENCIES, MAX_PARTICIPANTS};
 use tercet_proto::money::format_count;
 use tercet_proto::reason::Reason;
@@ -21,7 +18,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, DaysRule};
-use tokio::time::Instant;
 
 use super::Order;
 use super::books::Books;
@@ -42,8 +38,6 @@ use crate::participants::{Banks, bank_name, head_office};
 const DECLARATIONS: usize = 1_000;
 /// So many new banks are named.
 const BANKS_SHOWN: usize = 20;
-/// How long a new cluster is given to raise its level.
-const RAISE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What the files use.
 #[derive(Debug, Default)]
@@ -255,37 +249,12 @@ fn codes(currencies: &[CurrencySpec]) -> String {
     currencies.iter().map(CurrencySpec::code_text).collect::<Vec<_>>().join(", ")
 }
 
-/// Whether the cluster takes an AMENDMENT. No node says so before the journal exists, and a new cluster may be raising itself.
-async fn takes_amendments(books: &Books<'_>) -> Result<bool, ClientError> {
-    let (needed, deadline) = (u32::from(level::SETTLEMENT), Instant::now() + RAISE_TIMEOUT);
-    loop {
-        let topology = books.client.topology().await?;
-        let has_old_node = topology.nodes.iter().any(|node| (1..needed).contains(&node.speaks));
-        if topology.level >= needed || has_old_node || Instant::now() >= deadline {
-            return Ok(topology.level >= needed);
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
-fn level_refusal(what: &str, otherwise: &str) -> Failure {
-    let why = format!(
-        "{what} needs level 2: upgrade every node, then run `tercet level raise`. Nothing was made. {otherwise}"
-    );
-    Failure::refused(Refusal::new(Reason::LevelRefused, "--init", why))
-}
-
 async fn create(
     books: &Books<'_>,
     currencies: &[CurrencySpec],
     date: BusinessDate,
     rolls_late: bool,
 ) -> Result<v1::Journal, Failure> {
-    if !takes_amendments(books).await? {
-        let otherwise =
-            "Without session caps, `tercet journal create --sessions --declared-accounts` makes the journal.";
-        return Err(level_refusal("a journal with session caps", otherwise));
-    }
     let request = v1::CreateJournalRequest {
         name: books.journal.clone(),
         currencies: currencies.iter().map(CurrencySpec::to_proto).collect(),
@@ -312,18 +281,12 @@ async fn amend(books: &Books<'_>, journal: &v1::Journal, currencies: &[CurrencyS
     let missing: Vec<CurrencySpec> = currencies.iter().copied().filter(is_missing).collect();
     let lacks_caps = journal.session_caps_from == 0;
     let session_caps = lacks_caps && journal.head.as_ref().is_none_or(|head| head.seq == 0);
-    let is_new = books.calendar.today.is_none();
-    let amends = (session_caps || !missing.is_empty()) && (is_new || takes_amendments(books).await?);
-    if !amends && !missing.is_empty() {
-        let what = format!("adding {} to the journal", codes(&missing));
-        return Err(level_refusal(&what, "Without --init, such payments are rejected."));
-    }
-    if lacks_caps && !(amends && session_caps) {
+    if lacks_caps && !session_caps {
         books.host.warn(
             "--init: the journal has no session caps, and stays so; `tercet journal amend --session-caps` turns them on",
         );
     }
-    if amends {
+    if session_caps || !missing.is_empty() {
         let amendment = v1::Amendment {
             add_currencies: missing.iter().map(CurrencySpec::to_proto).collect(),
             session_caps,

@@ -1,6 +1,6 @@
 //! Keeps a rejection final although its reason passes, as when a hold with the same UETR times out. Pure.
 //!
-//! From level 5 on, before such a rejection is answered, a NOTE lists a hash of the transaction and its message. Later imports read the NOTEs of their dates.
+//! Before such a rejection is answered, a NOTE lists a hash of the transaction and its message. Later imports read the NOTEs of their dates.
 //!
 //! Invariants: these hashes and NOTEs never change; nothing of a file's name, encoding or layout is in a hash.
 

@@ -65,24 +65,22 @@ pub(super) async fn find(
     let mut divided = BTreeSet::new();
     for (back, keyed) in returns.iter().zip(&keyed) {
         let mut candidates: BTreeMap<_, &Paid> = keyed.iter().map(|paid| (leg_of(paid), paid)).collect();
-        if let Some(searched) = searched.as_ref().filter(|_| !is_found(back, keyed)) {
+        if !is_found(back, keyed) {
             for paid in searched_references(back).filter_map(|id| searched.legs.get(id)).flatten() {
                 candidates.entry(leg_of(paid)).or_insert(paid);
             }
         }
-        let lacks_legs = |it: &Searched| searched_references(back).any(|id| it.without_legs.contains(id));
+        let lacks_legs = || searched_references(back).any(|id| searched.without_legs.contains(id));
         let named = match fitting(back, candidates.into_values(), &books.banks) {
             Ok(fitting) => one_of(books, back, fitting).await?,
-            Err(Cause::NoPayment) if searched.is_none() => Err(Cause::NoSearch),
-            Err(Cause::NoPayment) if searched.iter().any(lacks_legs) => Err(Cause::NotReturnable),
+            Err(Cause::NoPayment) if lacks_legs() => Err(Cause::NotReturnable),
             Err(cause) => Err(cause),
         };
         let Ok(named) = &named else {
             payments.extend(named.err().map(Err));
             continue;
         };
-        let parts =
-            searched.as_ref().and_then(|it| it.parts_of(named[0])).unwrap_or_else(|| vec![named[0].clone()]);
+        let parts = searched.parts_of(named[0]).unwrap_or_else(|| vec![named[0].clone()]);
         if parts.len() > 1 && !divided.insert(named[0].whole()) {
             break;
         }
@@ -122,9 +120,9 @@ fn searched_references<'a>(back: &Transaction<'a>) -> impl Iterator<Item = &'a s
     [back.uetr, back.tx_id, back.end_to_end_id].into_iter().filter(|reference| is_given(reference)).take(2)
 }
 
-/// The booked payments that have a reference of the returns, by each of their references. None: the cluster's level has no search.
-async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Option<Searched>, ClientError> {
-    let Some(recent) = books.find(&references_of(returns), (None, None), 0).await? else { return Ok(None) };
+/// The booked payments that have a reference of the returns, by each of their references.
+async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Searched, ClientError> {
+    let recent = books.find(&references_of(returns), (None, None), 0).await?;
     let (mut entries, mut from_date) = (recent.entries, recent.period.from_date.clone());
     if recent.period.dates.len() >= DEFAULT_FIND_DATES {
         // There may be older dates. A return reaches the date that it names, and as far back as on its own date.
@@ -141,7 +139,7 @@ async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Optio
         for (dates, returns) in older {
             // The date that a return names may be that of a POST, whose references lie in an earlier date.
             for searched in BTreeSet::from([dates, (None, dates.1)]) {
-                let mut found = books.find(&references_of(&returns), searched, 0).await?.unwrap_or_default();
+                let mut found = books.find(&references_of(&returns), searched, 0).await?;
                 found.entries.retain(|stored| searched == dates || booked_as(stored, Kind::Hold).is_some());
                 if !found.entries.is_empty() {
                     from_date = from_date.min(found.period.from_date);
@@ -165,7 +163,7 @@ async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Optio
             searched.legs.entry(reference).or_default().extend(legs.iter().cloned());
         }
     }
-    Ok(Some(searched))
+    Ok(searched)
 }
 
 fn references_of<'a>(returns: &[&Transaction<'a>]) -> Vec<&'a str> {

@@ -226,7 +226,7 @@ impl Run<'_, '_> {
             let Ok((back, terms)) = checked else { return checked.err().map(Err) };
             let division = back.returned.cloned().map(Ok).or_else(|| payments.next())?;
             let division = division.map_err(|cause| back.objection.unwrap_or(cause));
-            Some(division.and_then(|it| Draft::of_return(back, terms, it, books.has_payment_rules)))
+            Some(division.and_then(|it| Draft::of_return(back, terms, it)))
         });
         Ok(drafts.collect())
     }

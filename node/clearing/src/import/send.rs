@@ -102,7 +102,7 @@ impl<'b> Sender<'b> {
             let sent_on = || slots.iter().filter_map(|slot| slot.draft()?.it.sent_on()).min();
             if count < slots.len()
                 && distinct(slots, true) > count
-                && !self.guard.may_be_refused_before(sent_on()).await?
+                && !self.guard.legacy.may_be_refused_before(sent_on()).await?
             {
                 count = distinct(slots, true);
             }
@@ -233,7 +233,7 @@ impl<'b> Sender<'b> {
         if draft.bar.is_none() && !draft.it.uetr.is_empty() {
             // Its claim also stands for the later entries of its request.
             let date = BusinessDate::parse(&first.accounting_date);
-            let found = self.books.find(&[draft.it.uetr], (date, date), seq).await?.unwrap_or_default();
+            let found = self.books.find(&[draft.it.uetr], (date, date), seq).await?;
             draft.bar = found.entries.iter().find_map(|other| rejection(draft, other, kinship(draft, other)));
         }
         draft.repeats.push(seq);

@@ -1,4 +1,4 @@
-//! Finds the claims of earlier imports without fetching all those of a date, which take 27 bytes for each imported payment. Level 4.
+//! Finds the claims of earlier imports without fetching all those of a date, which take 27 bytes for each imported payment.
 //!
 //! On a busy date, an import ends with a *summary*: a NOTE that lists those claim notes up to some seq which may still have an open claim.
 //! The next import reads the listed notes, and searches for the claim notes after that seq.
@@ -72,8 +72,7 @@ impl Summary {
     /// The newest one of a date from before the import began.
     async fn find(books: &Books<'_>, date: BusinessDate) -> Result<Option<Self>, ClientError> {
         let found = books.find(&[reference(date)], (Some(date), None), 0).await?;
-        let earlier =
-            found.unwrap_or_default().entries.into_iter().filter(|stored| stored.seq <= books.head_seq);
+        let earlier = found.entries.into_iter().filter(|stored| stored.seq <= books.head_seq);
         let Some(newest) = earlier.rev().find_map(|stored| Self::parse(&stored)) else { return Ok(None) };
         let last = once::get(books.client, &books.journal, By::Seq(newest.through_seq)).await?;
         Ok((*last.chain_hash == newest.chain_hash).then_some(newest))
@@ -98,7 +97,7 @@ impl EarlierClaims {
         let mut notes = concurrently(listed.collect()).await?;
         let found = books.find(&references, (Some(date), Some(date)), from_seq).await?;
         let may_be_open = |seq| summary.iter().all(|it| seq > it.through_seq || it.listed.contains(&seq));
-        let found = found.unwrap_or_default().entries.into_iter();
+        let found = found.entries.into_iter();
         notes.extend(found.filter(|it| (from_seq..=books.head_seq).contains(&it.seq) && may_be_open(it.seq)));
         Ok(Self { date, summarised_through: summary.map(|it| it.through_seq), notes })
     }
@@ -140,7 +139,7 @@ impl EarlierClaims {
             let keys = Vec::from_iter(batch.iter().map(|(key, _)| key));
             let found = books.find(&keys, (books.calendar.previous.or(Some(self.date)), None), 0).await?;
             let taken: BTreeSet<String> =
-                found.unwrap_or_default().entries.into_iter().filter_map(|it| Some(it.entry?.key)).collect();
+                found.entries.into_iter().filter_map(|it| Some(it.entry?.key)).collect();
             listed.extend(batch.iter().filter(|(key, _)| !taken.contains(key)).map(|(_, seq)| *seq));
         }
         let last = once::get(books.client, &books.journal, By::Seq(*seen.end())).await?;

@@ -69,8 +69,7 @@ pub(crate) fn definition_key(payment: &v1::Entry) -> Option<String> {
 
 /// That note, for a payment that has come in another version than it is delivered in. Its return has to name that version.
 pub(super) fn definition(books: &Books<'_>, draft: &Draft<'_>) -> Option<v1::Entry> {
-    let message =
-        draft.it.part.message().filter(|_| books.has_payment_rules && draft.entry.link.is_none())?;
+    let message = draft.it.part.message().filter(|_| draft.entry.link.is_none())?;
     let delivered = forward::definition(draft.it.part.kind);
     let name = Some(message.type_name()).filter(|name| name.len() == delivered.len() && name != delivered)?;
     Some(note(definition_key(&draft.entry)?, "", books.calendar.today?, name.into()))

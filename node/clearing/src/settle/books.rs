@@ -25,7 +25,7 @@ use crate::amounts::{digits_of, minor_units};
 use crate::context::{Context, Host, Journals};
 use crate::failure::{Failure, FailureKind};
 use crate::house::{DEFAULT_HOUSE, house_name};
-use crate::once::{self, ensure_no_old_node};
+use crate::once;
 use crate::overrides::Overrides;
 use crate::participants::{Banks, bank_name};
 use tercet_proto::money::format_amount;
@@ -54,8 +54,6 @@ pub(super) struct Books<'a> {
     pub(super) restored_seq: Option<u64>,
     /// To which participant each name belongs.
     pub(super) names: Banks,
-    /// The cluster's level.
-    level: u32,
     pub(super) decisions: Decisions,
     pub(super) overrides: Overrides,
     pub(super) dry_run: bool,
@@ -118,7 +116,6 @@ impl<'a> Books<'a> {
     /// Refuses a session that is open.
     pub(super) async fn load(context: Context<'a>, order: &Order) -> Result<Self, Failure> {
         let (client, journal, number) = (context.journals, &order.journal, order.session);
-        ensure_no_old_node(client, "").await?;
         // The positions are asked for once the session is known to be closed, so all their pages agree.
         let session = client.session(journal, number).await?;
         if !session.closed {
@@ -166,7 +163,6 @@ impl<'a> Books<'a> {
             internal,
             restored_seq,
             names,
-            level: client.topology().await?.level,
             decisions: order.decisions.clone(),
             overrides,
             dry_run: order.dry_run,
@@ -192,17 +188,6 @@ impl<'a> Books<'a> {
         let found: Vec<_> =
             futures::stream::iter((1..=last).map(ask)).buffered(SESSIONS_AT_ONCE).try_collect().await?;
         Ok(found.into_iter().flatten().collect())
-    }
-
-    /// Whether the cluster can no longer go back to a version that would not understand what a level has brought.
-    pub(super) fn has_level(&self, level: u16) -> bool {
-        self.level >= u32::from(level)
-    }
-
-    /// Refuses `what` below a level.
-    pub(super) fn ensure_level(&self, level: u16, what: &str) -> Result<(), Failure> {
-        let why = || format!("{what} needs level {level}: upgrade every node, then run `tercet level raise`");
-        if self.has_level(level) { Ok(()) } else { Err(refused(Reason::LevelRefused, why())) }
     }
 
     /// An amount with its currency, for people.
@@ -467,7 +452,6 @@ impl Books<'static> {
             internal: BTreeMap::new(),
             restored_seq: None,
             names: Banks::default(),
-            level: tercet_ledger::level::CLEARING_RULES.into(),
             decisions: Decisions::default(),
             overrides: Overrides::default(),
             dry_run: false,

@@ -2,7 +2,6 @@
 //!
 //! Invariants: a retraction mirrors the postings of its FINAL, account by account; a repeated one never retracts a later FINAL unasked.
 
-use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -63,9 +62,6 @@ async fn attempt(
     found.judge(&books, &name_step(&books, &record.next_step(), currency)).await?;
     let (replayed, out) = (entries.is_empty(), order.notices().filter(|_| !order.dry_run));
     out.as_ref().map_or(Ok(()), Out::make)?;
-    if !replayed {
-        books.ensure_level(level::CORRECTIONS, "the correction of a settlement")?;
-    }
     if !replayed && !order.dry_run {
         // The ledger checks the stage itself, and the key of the step that no other has come between.
         place_step(&books, (currency, &record), (&entries, Conditions::default())).await?;

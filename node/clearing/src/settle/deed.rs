@@ -24,10 +24,10 @@ pub(super) struct Repay {
     pub(super) amount: i64,
     pub(super) reference: String,
     pub(super) parts: Vec<Part>,
-    /// What those who are repaid owe themselves in this session. That much of their parts goes on to those who covered for them. Level 4.
+    /// What those who are repaid owe themselves in this session. That much of their parts goes on to those who covered for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) set_off: Vec<Distribution>,
-    /// The mistyped repayment that this one replaces. Level 4.
+    /// The mistyped repayment that this one replaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) replaces: Option<Replaced>,
 }

@@ -109,7 +109,7 @@ async fn attempt(
         let (seq, replayed) = match order.dry_run {
             true => (record.settled().map_or(0, |known| known.final_seq), entries.is_empty()),
             false => {
-                let conditions = conditions.remove(&currency).unwrap_or_default().into_proto(&books);
+                let conditions = conditions.remove(&currency).unwrap_or_default().into_proto();
                 book(&books, &currency, (entries, conditions), reference)
                     .await
                     .map_err(|failure| after(&done, failure))?

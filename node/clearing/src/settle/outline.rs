@@ -87,12 +87,8 @@ async fn attempt(
         let entries = final_entries(books, (currency, &record), &nets, reference).await?;
         let mut conditions = Conditions::default();
         conditions.no_new_step(books, currency, &record);
-        finalise = Some(geo::request(
-            journal,
-            entries,
-            conditions.into_proto(books),
-            v1::DurabilityClass::Unspecified,
-        ));
+        finalise =
+            Some(geo::request(journal, entries, conditions.into_proto(), v1::DurabilityClass::Unspecified));
     }
     risks.extend(of_programs(books, (currency, &record), &nets).await?.into_proto());
     if books.journal.production {

@@ -1,12 +1,11 @@
 //! Books a step on condition of what it has read, and plans it again if that has changed.
 //!
-//! Invariant: from level 4 on, steps that run at the same time have the effect that they would have one after the other.
+//! Invariant: steps that run at the same time have the effect that they would have one after the other.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use tercet_ledger::doubts::without_remote_site;
-use tercet_ledger::level;
 use tercet_proto::limits::MAX_CONDITIONS;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
@@ -29,7 +28,7 @@ use crate::records::settlement_key;
 /// Maximum number of times that a step is planned.
 const ATTEMPTS: usize = 20;
 
-/// What a step has read. Below level 4 the node cannot check it.
+/// What a step has read.
 #[derive(Debug, Default)]
 pub(super) struct Conditions(Vec<Kind>);
 
@@ -110,9 +109,8 @@ impl Conditions {
     }
 
     /// If they are too many, those about the oldest sessions are left out.
-    pub(super) fn into_proto(self, books: &Books<'_>) -> Vec<v1::Condition> {
-        let most = if books.has_level(level::CLEARING_RULES) { MAX_CONDITIONS } else { 0 };
-        self.0.into_iter().take(most).map(|kind| v1::Condition { kind: Some(kind) }).collect()
+    pub(super) fn into_proto(self) -> Vec<v1::Condition> {
+        self.0.into_iter().take(MAX_CONDITIONS).map(|kind| v1::Condition { kind: Some(kind) }).collect()
     }
 }
 
@@ -161,7 +159,7 @@ pub(super) async fn place_step(
     (currency, record): (&str, &Record),
     (entries, conditions): (&[v1::Entry], Conditions),
 ) -> Result<(), Failure> {
-    let placed = place(books, entries, &conditions.into_proto(books)).await;
+    let placed = place(books, entries, &conditions.into_proto()).await;
     let refusal = placed.as_ref().err().and_then(|failure| failure.refusal.as_deref());
     let key = books.subject(currency).key(&record.next_step());
     let taken = refusal

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -245,7 +244,7 @@ pub(super) fn conditions(
 ) -> Result<Vec<v1::Condition>, Failure> {
     let mut conditions = Conditions::default();
     conditions.same_debts(books, exposure, payees(&left_of(books, currency, record)?));
-    Ok(conditions.into_proto(books))
+    Ok(conditions.into_proto())
 }
 
 /// The entry of a new PREPARED. If another entry has its key, it gets one that nobody can have used.
@@ -303,16 +302,6 @@ async fn terms_of(
     let date = order.value_date.clone().or_else(|| model?.date.clone());
     terms.value_date = date.filter(|date| *date != books.session.business_date);
     terms.created_us = there.and_then(|read| read.created_us);
-    if terms.value_date.is_some() {
-        books.ensure_level(level::CORRECTIONS, "a value date other than the session's")?;
-    }
-    if !terms.sent.is_empty() {
-        books.ensure_level(level::CORRECTIONS, "--sent")?;
-    }
-    // Without their time, the same transfers still come out under the same ids.
-    if terms.created_us.is_some() && !books.has_level(level::CORRECTIONS) {
-        terms.created_us = None;
-    }
     Ok(terms)
 }
 

@@ -6,7 +6,6 @@
 use serde::Deserialize;
 use serde_json::json;
 use tercet_iso20022::write::derived_id;
-use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -128,7 +127,6 @@ async fn attempt(context: Context<'_>, order: &Order, args: &RepayOrder) -> Resu
             return finish(task, number, repay, None).await;
         }
         Some((number, true, old)) if args.correct && (&old.bank, old.amount) != (bank, amount) => {
-            books.ensure_level(level::CLEARING_RULES, "the correction of a repayment")?;
             Some(Replaced { number, distributions: old.distributions() })
         }
         Some((_, is_whole, Repay { reference, bank, amount, value_date, .. })) => {
@@ -224,12 +222,10 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
     }
     for Distribution { bank, parts } in &repay.set_off {
         let amount = books.money(parts.iter().map(|part| i128::from(part.amount)).sum::<i128>(), currency);
-        let what = format!(
+        found.doubts.push(format!(
             "{} has not paid what it owes in this session, so {amount} of its part goes to those who covered for it",
             quote(bank)
-        );
-        books.ensure_level(level::CLEARING_RULES, &format!("{what}. That"))?;
-        found.doubts.push(what);
+        ));
     }
     for (number, step, old) in
         record.all_repayments().filter(|(_, step, _)| !step.is_rejected && step.is_void())

@@ -4,7 +4,6 @@
 
 use std::path::PathBuf;
 
-use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 
@@ -132,7 +131,6 @@ impl<'a> Task<'a> {
                     format!("a session has at most {} such steps", Which::MAX_NUMBER),
                 ));
             }
-            books.ensure_level(level::CORRECTIONS, "the cover of a default")?;
             request =
                 [more, entries(books, currency, &books.subject(currency).key(&record.next_step()), &deed)?]
                     .concat();
@@ -203,7 +201,7 @@ impl<'a> Task<'a> {
     }
 }
 
-/// Below level 4, the node books a cover even if FINAL has come between. No instruction may go out for it.
+/// A cover that was booked below level 4 had no conditions, so FINAL may have come before it. No instruction may go out for it.
 fn ensure_before_final(record: &Record, which: Which) -> Result<(), Failure> {
     let cover = step_of(record, which).filter(|_| matches!(which, Which::Cover(_)));
     let Some((cover, settled)) =

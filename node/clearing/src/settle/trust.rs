@@ -7,7 +7,6 @@
 
 use serde::{Deserialize, Serialize};
 use tercet_ledger::access::{Act, Table};
-use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::tls::Who;
@@ -110,7 +109,7 @@ pub(super) enum Decision {
     Reject,
 }
 
-/// What an operator has decided about the entry `seq`, now or earlier. From level 4 on, a new decision is recorded.
+/// What an operator has decided about the entry `seq`, now or earlier. A new decision is recorded.
 pub(super) async fn decision_on(books: &Books<'_>, seq: u64) -> Result<Option<Decision>, Failure> {
     let given = match [&books.decisions.accept, &books.decisions.reject].map(|seqs| seqs.contains(&seq)) {
         [true, true] => {
@@ -120,9 +119,6 @@ pub(super) async fn decision_on(books: &Books<'_>, seq: u64) -> Result<Option<De
         [false, true] => Some(Decision::Reject),
         [false, false] => None,
     };
-    if !books.has_level(level::CLEARING_RULES) {
-        return Ok(given);
-    }
     let (recorded, key) = newest_note(books, &decision_prefix(seq)).await?;
     if let Some(new) = given.filter(|given| Some(*given) != recorded && !books.dry_run) {
         once::append(

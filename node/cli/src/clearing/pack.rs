@@ -18,7 +18,6 @@ mod make;
 mod output;
 mod signed;
 mod sources;
-mod verifier;
 mod verify;
 
 use clap::Subcommand;

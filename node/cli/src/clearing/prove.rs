@@ -11,7 +11,7 @@ use crate::clearing::inclusion::Proof;
 use crate::common::books::EntryName;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{day_of, of_read, progress, write_out};
+use crate::common::frozen::{day_of, progress, write_out};
 use crate::common::once;
 use crate::common::output::warn;
 
@@ -49,7 +49,7 @@ pub(crate) async fn prove(args: ProveArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let stored = once::get(&client, &args.journal, args.name.by()).await?;
     let request = v1::GetDayRequest { journal: args.journal, prove_seq: stored.seq, ..Default::default() };
-    let answer = client.day(&request, &progress(args.json)).await.map_err(of_read)?;
+    let answer = client.day(&request, &progress(args.json)).await?;
     let (day, record) = day_of(&answer)?;
     let wrong = |why: &str| Failure::new(Exit::Verification, format!("the node's proof is wrong: {why}"));
     let proof = Proof::new(&record, &answer.proof.unwrap_or_default());

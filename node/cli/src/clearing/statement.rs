@@ -28,13 +28,13 @@ use tercet_proto::v1::Consistency;
 use tercet_proto::v1::posting::Side;
 
 use self::files::{Section, StatementCsv, clearing_house};
+use crate::common::books::digits_of;
 use crate::common::books::minor_units;
-use crate::common::books::{digits_of, ensure_level_four};
 use crate::common::connect::EndpointArgs;
 use crate::common::counterparties::{self, banks_with_fees, is_missing};
 use crate::common::exit::Failure;
 use crate::common::frozen::{
-    check_period, describe_period, json_array, json_of, of_read, progress, warn_of_unread_holds, write_out,
+    check_period, describe_period, json_array, json_of, progress, warn_of_unread_holds, write_out,
 };
 use crate::common::once::parse_date;
 use crate::common::output::{Column, printable, table, utc, warn, warn_if_odd};
@@ -124,9 +124,6 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
     check_period(args.from.as_deref(), args.to.as_deref())?;
     warn_if_odd(&args.account);
     let client = args.endpoint.connect()?;
-    if args.page_size.is_some() {
-        ensure_level_four(&client).await?;
-    }
     let request = v1::GetStatementRequest {
         journal: args.journal,
         account: args.account,
@@ -136,7 +133,7 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
         page_size: args.page_size.unwrap_or(0),
         ..Default::default()
     };
-    let mut statement = fetch(&client, request.clone(), &progress(args.json)).await.map_err(of_read)?;
+    let mut statement = fetch(&client, request.clone(), &progress(args.json)).await?;
     let journal = client.get_journal(&request.journal, Consistency::Linearizable).await?;
     if statement.balances.is_empty() {
         statement.balances = zero_balances(&client, &journal, &request).await?;

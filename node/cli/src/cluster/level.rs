@@ -44,7 +44,7 @@ pub(crate) struct ShowArgs {
 #[command(after_help = "\
 Examples:
   tercet level raise
-  tercet level raise --to 2
+  tercet level raise --to 6
 
 To upgrade a cluster, stop one node, start its new version on the same data directory, wait until `tercet status` shows it caught up,
 and go on with the next. Until the level is raised every node can go back to the old version. Afterwards an old version refuses to start

@@ -7,7 +7,6 @@ mod placement;
 
 use clap::Args;
 use serde_json::{Value, json};
-use tercet_ledger::level::PAYMENT_RULES;
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::v1;
@@ -59,11 +58,10 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), Failure> {
         value["journals_without_payment_rules"] = json!(outdated.ok());
         return print(&value.to_string());
     }
-    let first = if topology.level < PAYMENT_RULES.into() { "once the cluster is at level 5, " } else { "" };
     let line = |name: &String| {
         format!(
             "\nwarning: journal {name} has the unique references of level 4, under which a return of a held payment, or a transfer that is \
-twice in one request, can be paid twice; {first}run `tercet journal amend --journal {name} --unique-references`"
+twice in one request, can be paid twice; run `tercet journal amend --journal {name} --unique-references`"
         )
     };
     let journals = match outdated {

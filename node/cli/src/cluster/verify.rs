@@ -20,7 +20,7 @@ use tercet_proto::views::group_of;
 use self::last::{Last, replica_of};
 use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{day_of, of_read, parse_hash, progress};
+use crate::common::frozen::{day_of, parse_hash, progress};
 use crate::common::output::{hex, print, printable, warn};
 use crate::common::replicas::chain::Recomputed;
 use crate::common::replicas::{Finding, Scope, entry_at, is_damage, to_value, verify_each};
@@ -189,7 +189,7 @@ async fn from_day(args: &VerifyArgs, client: &Client, date: &str) -> Result<(), 
         consistency: Consistency::Linearizable.into(),
         ..Default::default()
     };
-    let answer = client.day_with_balances(&request, &progress(args.json)).await.map_err(of_read)?;
+    let answer = client.day_with_balances(&request, &progress(args.json)).await?;
     let (day, record) = day_of(&answer)?;
     let (date, day_hash) = (record.date, hex(&record.hash()));
     if args.day_hash.is_some_and(|wanted| wanted != record.hash()) {

@@ -2,10 +2,7 @@
 
 use clap::Args;
 pub(crate) use tercet_clearing::amounts::digits_of;
-pub(crate) use tercet_clearing::once::{ensure_all_speak, ensure_no_old_node};
 use tercet_clearing::typed::currency_hint;
-use tercet_proto::client::{Client, ClientError};
-use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::{self, Consistency};
@@ -61,50 +58,4 @@ pub(crate) fn digits_of_typed(journal: &v1::Journal, code: &str) -> Result<u32, 
 /// The consistency for a request of these verbs.
 pub(crate) const fn consistency(local: bool) -> Consistency {
     if local { Consistency::Local } else { Consistency::Linearizable }
-}
-
-/// Waits until a new cluster has a leader, within the client's deadline. Until then its nodes report level 1, whatever their version.
-async fn wait_until_formed(client: &Client) -> Result<(), ClientError> {
-    if client.topology().await?.nodes.iter().any(|node| node.speaks > 0) {
-        return Ok(());
-    }
-    match client.list_journals(Consistency::Linearizable).await {
-        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::PermissionDenied => Ok(()),
-        listed => listed.map(drop),
-    }
-}
-
-/// Refuses a rule of level 4 below that level, at which a node may be running that would ignore the rule.
-///
-/// # Errors
-/// LEVEL_REFUSED, or why the cluster cannot be reached.
-pub(crate) async fn ensure_level_four(client: &Client) -> Result<(), Failure> {
-    ensure_level(client, tercet_ledger::level::CLEARING_RULES).await
-}
-
-/// The same for any level.
-///
-/// # Errors
-/// As [`ensure_level_four`].
-pub(crate) async fn ensure_level(client: &Client, needed: u16) -> Result<(), Failure> {
-    /// How long a new cluster is given to raise its level, once it has formed.
-    const RAISE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
-    wait_until_formed(client).await?;
-    let deadline = tokio::time::Instant::now() + RAISE_TIMEOUT;
-    loop {
-        match client.topology().await?.level {
-            level if level >= needed.into() => return Ok(()),
-            0 | 1 if tokio::time::Instant::now() < deadline => tokio::time::sleep(RAISE_TIMEOUT / 30).await,
-            level => {
-                let why = format!(
-                    "this needs level {needed}, and the cluster is at level {level}: upgrade every node, then run `tercet level raise`"
-                );
-                return Err(Failure::refused(tercet_proto::refusal::Refusal::new(
-                    Reason::LevelRefused,
-                    "",
-                    why,
-                )));
-            }
-        }
-    }
 }

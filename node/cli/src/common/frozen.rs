@@ -11,9 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 use tercet_iso20022::write::file::write_file;
 use tercet_proto::canonical::{DayRecord, Hash};
-use tercet_proto::client::ClientError;
 use tercet_proto::json::to_json;
-use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_replica::data_dir::unhex;
@@ -54,22 +52,12 @@ pub(crate) fn warn_of_unread_holds(lines: &[v1::StatementLine]) {
     }
 }
 
-/// How much of a date the node has read. A node of an older version does not say where the date begins.
+/// How much of a date the node has read.
 fn percent_read(refusal: &Refusal) -> Option<u64> {
     let number = |name: &str| refusal.metadata.get(name)?.parse::<u64>().ok();
     let before = number("first_seq")?.saturating_sub(1);
     let (read, all) = (number("seq")?.saturating_sub(before), number("head_seq")?.saturating_sub(before));
     read.min(all).checked_mul(100)?.checked_div(all)
-}
-
-/// The failure of a read that needs level 2. A node of an older version only says that it does not know the method.
-pub(crate) fn of_read(mut error: ClientError) -> Failure {
-    if let ClientError::Refused(refusal) = &mut error
-        && refusal.reason == Reason::MethodUnknown
-    {
-        refusal.message = "this needs level 2: upgrade every node, then run `tercet level raise`".to_owned();
-    }
-    error.into()
 }
 
 /// Parses a hash in hexadecimal.
@@ -180,6 +168,8 @@ pub(crate) fn write_out(out: Option<&Path>, text: &str) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use tercet_proto::reason::Reason;
+
     use super::*;
 
     #[test]

@@ -25,14 +25,12 @@ use self::limits::Limits;
 use self::report::{report, warn_of_default_floors};
 pub(super) use self::show::currencies_without_floor;
 use self::show::{list, show};
-use crate::common::books::ensure_level;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::once::{self, append, is_key_used};
 use crate::common::output::{printable, warn, warn_if_odd};
 use crate::journals::likely;
 use tercet_clearing::records::{Tie, fee_marking};
-use tercet_ledger::level::PAYMENT_RULES;
 use tercet_replica::data_dir::hex;
 
 /// Full name of [`v1::Account`].
@@ -267,9 +265,6 @@ async fn declare(args: DeclareArgs) -> Result<(), Failure> {
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
     let limits = limits.currency.is_some().then_some(limits);
     let mut receipt = None;
-    if fees {
-        ensure_level(&client, PAYMENT_RULES).await?;
-    }
     // Alone, --fees marks an account that exists. A mistyped name must not become an INTERNAL account that collects them.
     if fees && role.is_none() && participant.is_none() && !debit && limits.is_none() {
         client.account(&which.journal, &which.account).await?;

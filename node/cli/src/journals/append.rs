@@ -15,7 +15,6 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use tercet_base::durable::Stream;
 use tercet_ledger::ledger::names_of;
-use tercet_ledger::level;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::receipt_to_json;
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
@@ -25,13 +24,11 @@ use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
-use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::{Consistency, DurabilityClass};
 
 use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
 use self::stale::Stale;
-use crate::common::books::ensure_all_speak;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{
@@ -283,15 +280,6 @@ fn left_out(counts: &BTreeMap<&str, u64>) -> String {
     format!("left out: {}{advice}", counts.collect::<Vec<_>>().join(", "))
 }
 
-/// The field by which an entry states or permits a hold's own time-out.
-fn own_timeout_field(entry: &v1::Entry) -> Option<&'static str> {
-    match entry.body.as_ref()? {
-        Body::Hold(_) => Some("hold.timeout_seconds"),
-        Body::Amendment(amendment) if amendment.own_hold_timeouts => Some("amendment.own_hold_timeouts"),
-        _ => None,
-    }
-}
-
 async fn append_all(
     client: &Client,
     args: &AppendArgs,
@@ -318,13 +306,6 @@ async fn append_all(
             }
         }
         let acknowledged = progress.of(client, &batch.journal).await?;
-        if batch.net_limits {
-            ensure_all_speak(client, level::NET_LIMITS, "net_limits").await?;
-        }
-        // An older node would drop the field that it does not know, and book the rest.
-        if let Some(field) = batch.entries.iter().find_map(own_timeout_field) {
-            ensure_all_speak(client, level::OWN_TIMEOUTS, field).await?;
-        }
         let on_refusal =
             if args.record_refusals && !batch.net_limits { OnRefusal::Record } else { OnRefusal::RefuseAll };
         if on_refusal == OnRefusal::RefuseAll {

@@ -27,8 +27,7 @@ Examples:
   tercet balance --journal interbank --json | jq -r '[.account,.balance]|@tsv'
 
 The table shows decimals as the journal's currencies have them; JSON holds minor units, as strings. All balances are those of one seq.
-Below level 2, more than 10,000 come in pages. If entries were appended between them, a warning says so, and each line of JSON has its
-`asOfSeq`. The table has the column `available to hold` if a hold may debit less than `available` from one of its accounts.")]
+The table has the column `available to hold` if a hold may debit less than `available` from one of its accounts.")]
 pub(crate) struct BalanceArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,

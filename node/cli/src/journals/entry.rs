@@ -1,4 +1,4 @@
-//! `tercet entry`: one entry by its key or seq, with what has become of it. It needs no level.
+//! `tercet entry`: one entry by its key or seq, with what has become of it.
 
 use std::collections::BTreeMap;
 

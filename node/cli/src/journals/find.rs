@@ -21,7 +21,7 @@ use tercet_proto::v1::posting::Side;
 use crate::common::connect::EndpointArgs;
 use crate::common::counterparties::banks_with_fees;
 use crate::common::exit::Failure;
-use crate::common::frozen::{check_period, describe_period, json_array, json_of, of_read, progress};
+use crate::common::frozen::{check_period, describe_period, json_array, json_of, progress};
 use crate::common::once::{self, is_refused_as, parse_date};
 use crate::common::output::{Column, counted, print, table};
 use crate::journals::entry::{date_of, debited, describe_fate, result_of};
@@ -36,7 +36,7 @@ Examples:
   tercet find E2E-7 TX-8 --journal interbank --from 2026-01-01 --to 2026-03-31 --json
 
 A reference is compared with UETRs, end-to-end ids, transaction ids, keys and the keys in links, so a payment's key also finds its returns.
-A hold comes with its POSTs and its VOID, and with what has become of it, unless --no-follow-holds is given.
+A hold comes with its POSTs and its VOID, and with what has become of it.
 Refused entries are shown, too. The exit code is 0 also if nothing is found.")]
 pub(crate) struct FindArgs {
     #[command(flatten)]
@@ -53,9 +53,6 @@ pub(crate) struct FindArgs {
     /// The last date; without it the journal's business date
     #[arg(long, value_name = "YYYY-MM-DD", value_parser = parse_date)]
     to: Option<String>,
-    /// Lists only the entries that have a reference themselves, as 0.3.0 did: a hold comes without its POSTs, its VOID and its fate
-    #[arg(long)]
-    no_follow_holds: bool,
     /// Prints one JSON object: `period`, `entries` as `tercet read` has them, and the references that are `missing`
     #[arg(long)]
     json: bool,
@@ -81,12 +78,7 @@ pub(crate) async fn find(args: FindArgs) -> Result<(), Failure> {
         let (journal, references) = (args.journal.clone(), references.to_vec());
         let request =
             v1::FindEntriesRequest { journal, references, from_date, to_date, ..Default::default() };
-        let found = if args.no_follow_holds {
-            client.find_entries(&request, &progress(args.json)).await
-        } else {
-            Box::pin(search(&client, request, &progress(args.json))).await
-        };
-        let found = found.map_err(of_read)?;
+        let found = Box::pin(search(&client, request, &progress(args.json))).await?;
         period.get_or_insert(found.period);
         entries.extend(found.entries.into_iter().map(|stored| (stored.seq, stored)));
     }

@@ -143,7 +143,6 @@ async fn get_hold(
             "it is no hold, or was refused",
         )));
     };
-    // A node of an older version tells no fate.
     if stored.fate.as_ref().is_some_and(|fate| fate.state() != State::Open) {
         return Ok((stored, None));
     }
@@ -310,7 +309,7 @@ async fn show_hold(args: ShowArgs) -> Result<(), Failure> {
     explain_suspension(open.as_slice())
 }
 
-/// A time to the second. A node of an older version tells none.
+/// A time to the second. 0 stands for none.
 fn time_text(at_us: i64) -> String {
     if at_us <= 0 { "-".to_owned() } else { utc(at_us - at_us % 1_000_000) }
 }

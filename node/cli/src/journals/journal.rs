@@ -7,7 +7,6 @@ mod dry_run;
 mod production;
 
 use clap::{Args, Subcommand, ValueEnum};
-use tercet_ledger::level::PAYMENT_RULES;
 use tercet_proto::canonical::{encode_entry, sha256};
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
@@ -17,7 +16,6 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, HashAlgorithm, LateRule};
 
 use crate::common::anyway::AnywayArgs;
-use crate::common::books::{ensure_level, ensure_level_four, ensure_no_old_node};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::once::{append, append_named};
@@ -87,7 +85,7 @@ Examples:
   tercet journal amend --journal interbank --production --dry-run
 
 Only the time-out can be changed again.
-At level 5, --unique-references includes further rules. A journal that has had it since level 4 needs it once more.
+If `tercet status` warns that unique references lack the payment rules, give --unique-references once more.
 A journal has at most 16 currencies. If all is so already, nothing is appended.")]
 pub(crate) struct AmendArgs {
     #[command(flatten)]
@@ -198,7 +196,6 @@ async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
     let mut done = "it was done before".to_owned();
     let mut suspended = 0;
     if args.release_inherited_holds {
-        ensure_level_four(&client).await?;
         suspended =
             client.holds(&name, None).await?.iter().filter(|hold| hold.timeout_suspended).count() as u64;
         "no hold is suspended".clone_into(&mut done);
@@ -208,19 +205,12 @@ async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
         hold_timeout_seconds: args.hold_timeout.filter(|seconds| *seconds != journal.hold_timeout_seconds),
         own_hold_timeouts: args.own_hold_timeouts && journal.own_hold_timeouts_from == 0,
         release_inherited_holds: suspended > 0,
-        unique_references: args.unique_references && lacks_unique_references(&client, &journal).await?,
+        unique_references: args.unique_references && lacks_unique_references(&journal),
         settle_by_account: args.settle_by_account && journal.settle_by_account_from == 0,
         ..still_to_amend(&journal, args.currencies, args.session_caps).unwrap_or_default()
     };
-    if amendment.own_hold_timeouts {
-        ensure_level(&client, tercet_ledger::level::OWN_TIMEOUTS).await?;
-    }
     if amendment.production {
         check::ensure_ready(&client, &args.endpoint, &journal).await?;
-    }
-    if amendment.unique_references || amendment.settle_by_account || amendment.hold_timeout_seconds.is_some()
-    {
-        ensure_level_four(&client).await?;
     }
     let amendment = Some(amendment).filter(|amendment| *amendment != v1::Amendment::default());
     if args.dry_run {
@@ -240,10 +230,6 @@ async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
             done += &format!(", which releases {}", counted(suspended, "hold", "holds"));
         }
         journal = client.get_journal(&name, Consistency::Linearizable).await?;
-        if args.unique_references && lacks_unique_references(&client, &journal).await? {
-            let why = format!("{done}, but its leader had not heard of level 5 yet; repeat the command");
-            return Err(Failure::new(Exit::InPart, why));
-        }
         if args.hold_timeout.is_some_and(|seconds| seconds != journal.hold_timeout_seconds) {
             let why =
                 format!("{done}, but the time-out has been changed again; rules: {}", rules_text(&journal));
@@ -260,10 +246,9 @@ async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
     ))
 }
 
-/// Whether an amendment for unique references would add anything at the cluster's level.
-async fn lacks_unique_references(client: &Client, journal: &v1::Journal) -> Result<bool, Failure> {
-    Ok(journal.unique_references_from == 0
-        || journal.payment_rules_from == 0 && client.topology().await?.level >= PAYMENT_RULES.into())
+/// Whether an amendment for unique references would add anything.
+const fn lacks_unique_references(journal: &v1::Journal) -> bool {
+    journal.unique_references_from == 0 || journal.payment_rules_from == 0
 }
 
 async fn append_amendment(
@@ -272,7 +257,6 @@ async fn append_amendment(
     amendment: v1::Amendment,
 ) -> Result<v1::Receipt, Failure> {
     let entry = amendment_entry(journal, amendment)?;
-    ensure_no_old_node(client, "").await?;
     Ok(append_named(client, entry, |entry| append(client, &journal.name, entry)).await?)
 }
 

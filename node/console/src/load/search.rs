@@ -280,7 +280,7 @@ async fn search_in(
     if let Ok(Some((entries, searched))) = answer {
         (found.entries, found.searched) = (entries, Some(searched));
     }
-    // That has found a key only in the dates that it has searched, and only from level 2 on.
+    // That has found a key only in the dates that it has searched.
     let is_all = |searched: &Searched| {
         searched.is_whole && from.is_empty() && searched.period.dates.len() < DEFAULT_FIND_DATES
     };

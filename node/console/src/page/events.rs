@@ -3,11 +3,10 @@
 use maud::{Markup, html};
 
 use super::Context;
-use super::parts::{at, badge, columns, needs, notice, text};
+use super::parts::{at, badge, columns, needs, text};
 use crate::figures::{SECOND, clock, duration, exact_moment, moment, percent};
 use crate::history::{History, Span, Spans};
 use crate::route::View;
-use crate::watch::LISTING_LEVEL;
 use crate::words::events::describe;
 use crate::words::{Lang, Tone};
 
@@ -42,12 +41,6 @@ pub(super) fn screen(context: &Context<'_>, history: &History, minutes: u32, bef
         @if cluster.hides_events {
             (needs(lang, "monitor, operator, clearing-operator, security-admin, auditor"))
         } @else {
-            @if (1..LISTING_LEVEL).contains(&cluster.level) {
-                (notice(Tone::Plain, html! { (lang.t(
-                    "Below level 2, nodes do not list their past: these are the events that this console has seen itself.",
-                    "集群功能级别低于 2 时，节点不提供历史事件：以下仅为本控制台自行观察到的事件。",
-                )) }))
-            }
             (lanes(context, history, axis))
             (list(context, history, minutes, before_us))
         }

@@ -82,7 +82,6 @@ fn healthy() -> Cluster {
     let last_indexes = names.iter().map(|name| ((*name).to_owned(), [(0, 1_200)].into())).collect();
     Cluster {
         name: "tercet".into(),
-        level: 2,
         views: (1..).zip(names).map(view).collect(),
         last_indexes,
         ..Cluster::default()
@@ -526,14 +525,12 @@ fn events_have_lanes_and_a_list_or_name_the_role() {
             group: 0,
         });
     }
-    cluster.level = 1;
     let english = [
         "Contact lost",
         "<td>a1 b1</td>",
         "novel",
         "class=\"led\" x=\"85.00%\"",
         "class=\"drill\" x=\"85.00%\"",
-        "Below level 2",
     ];
     shows(&cluster, &history, &view, &Known::default(), [&english, &["节点失联", "演练故障注入"]]);
     cluster.hides_events = true;

@@ -5,7 +5,6 @@
 
 use tercet_ledger::old_ends::End as _;
 use tercet_proto::v1::OldEnd;
-use tercet_proto::v1::abandoned_history::State;
 
 use crate::abandoned::{Abandoned, AtHand, BACKUP, UNREADABLE, source_name};
 
@@ -52,10 +51,7 @@ fn has_work(all: &[Abandoned], owner: usize, at_hand: &[AtHand], has_backup: boo
 /// None: no history needs anything.
 pub fn next<'a>(all: &'a [Abandoned], at_hand: &[AtHand], has_backup: bool) -> Option<Next<'a>> {
     let open = || all.iter().enumerate().rev().filter(|(_, history)| history.is_open());
-    // Below level 5 a salvaged history records no further source, so the guide would ask for it for ever.
-    let can_record = |history: &Abandoned| history.records_ends || history.stored.state() != State::Salvaged;
-    let has_evidence =
-        at_hand.iter().any(|source| is_challenged(all, source) && can_record(&all[source.owner]));
+    let has_evidence = at_hand.iter().any(|source| is_challenged(all, source));
     if has_evidence || open().any(|(owner, _)| has_work(all, owner, at_hand, has_backup)) {
         return Some(Next::Salvage);
     }

@@ -51,11 +51,7 @@ pub async fn look<'v>(client: &dyn Control, views: &'v [NodeView]) -> Result<Ser
     // A leader keeps its role after it has lost its majority. But it may also reach voters that the operator does not.
     if let (Some(leader), Takeover::Refused(_)) = (leader, &takeover) {
         let node = views.iter().find(|view| view.info.name == leader.node).unwrap_or(survivor);
-        let is_confirmed = match client.at(&node.info)?.recovery(v1::GetRecoveryRequest::default()).await {
-            Err(ClientError::Refused(refusal)) => refusal.reason == Reason::LevelRefused,
-            answer => answer.is_ok(),
-        };
-        if is_confirmed {
+        if client.at(&node.info)?.recovery(v1::GetRecoveryRequest::default()).await.is_ok() {
             return Ok(Service::Up(leader));
         }
     }

@@ -107,7 +107,7 @@ impl<'a> Run<'a> {
         let is_lost = |end: &v1::OldEnd| {
             !is_salvaged(&history.stored, end) && !history.stored.ends.iter().any(|known| known.is_same(end))
         };
-        history.records_ends && lost_records(history, self.branches).flat_map(|lost| &lost.ends).any(is_lost)
+        history.is_tracked && lost_records(history, self.branches).flat_map(|lost| &lost.ends).any(is_lost)
     }
 
     fn has_new_sources(&self, owner: usize) -> bool {
@@ -192,7 +192,7 @@ impl<'a> Run<'a> {
     ) -> Result<bool, Error> {
         let history = &self.all[owner];
         let overlooked = self.overlooked(owner).await?;
-        if history.records_ends && !overlooked.is_empty() {
+        if history.is_tracked && !overlooked.is_empty() {
             self.open_again(owner, overlooked.len() as u64).await?;
         }
         let mut tally = Tally::default();
@@ -234,9 +234,9 @@ impl<'a> Run<'a> {
         Ok(is_done)
     }
 
-    /// The number of lost changes that need a decision although their history is closed. Below level 5, none could be recorded.
+    /// The number of lost changes that need a decision although their history is closed. None can be recorded if it is not tracked.
     pub(super) async fn count_overlooked_changes(&self, owner: usize) -> Result<usize, Error> {
-        if !self.all[owner].records_ends {
+        if !self.all[owner].is_tracked {
             return Ok(0);
         }
         Ok(self.compare_changes(owner, &mut Tally::default()).await?.len())
@@ -247,7 +247,7 @@ impl<'a> Run<'a> {
         let history = &self.all[owner];
         let mut undecided = Vec::new();
         // Once a history is closed, the cluster may have changed its settings again. But no proof may skip the comparison.
-        let is_first_evidence = history.records_ends && history.report().evidence.is_none();
+        let is_first_evidence = history.is_tracked && history.report().evidence.is_none();
         if history.is_closed() && !is_first_evidence && !self.has_new_sources(owner) {
             return Ok(undecided);
         }

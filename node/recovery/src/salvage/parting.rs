@@ -10,7 +10,6 @@ use tercet_proto::v1::get_recovery_request::Place;
 use tercet_replica::succession::salvage::History;
 
 use super::present::Present;
-use crate::abandoned::recovery_with;
 use crate::control::Control;
 use crate::error::Error;
 
@@ -44,7 +43,7 @@ async fn has_same_proposal(
 ) -> Result<Option<bool>, Error> {
     let Some(old) = group.last_proposal_through(index)? else { return Ok(None) };
     let request = GetRecoveryRequest { record_at: Some(Place { group: group.group(), index: old.index }) };
-    Ok(recovery_with(client, request).await?.record.map(|record| record == old))
+    Ok(client.recovery(request).await?.record.map(|record| record == old))
 }
 
 /// A journal that the cluster does not show may only be hidden from the caller. The survey refuses to go on without it.

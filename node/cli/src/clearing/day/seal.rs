@@ -23,14 +23,13 @@ use super::doubts::{self, CareArgs, Outlook};
 use super::{ending, open_late_session};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{day_of, of_read, progress};
+use crate::common::frozen::{day_of, progress};
 use crate::common::once::{self, append, append_named, is_refused_as, parse_date};
 use crate::common::output::{counted, hex, print, warn};
 use tercet_clearing::ends::close_entry;
 use tercet_clearing::geo::{Reach, WITHOUT_REMOTE_SITE, append_geo};
 use tercet_clearing::overrides::Overrides;
 use tercet_ledger::doubts::Ending;
-use tercet_ledger::level;
 use tercet_ledger::records::PACK_WITH_HOLDS;
 
 /// How long the remaining nodes may take once a majority agrees, in seconds.
@@ -156,13 +155,11 @@ impl Sealing<'_> {
                 {
                     String::new()
                 }
-                answer => Some(day_of(&answer.map_err(of_read)?)?.0.date)
-                    .filter(|it| **it < *date)
-                    .unwrap_or_default(),
+                answer => Some(day_of(&answer?)?.0.date).filter(|it| **it < *date).unwrap_or_default(),
             };
         }
         while !earlier.is_empty() {
-            let (day, _) = day_of(&self.day(&earlier).await.map_err(of_read)?)?;
+            let (day, _) = day_of(&self.day(&earlier).await?)?;
             if day.seal_seq != 0 {
                 let done = format!("{date} is sealed by seq {}, so nothing would be appended", day.seal_seq);
                 outlook.effects.extend(dates.is_empty().then_some(done));
@@ -224,7 +221,7 @@ impl Sealing<'_> {
     async fn late_to_close(&self, date: &str) -> Result<Option<v1::Session>, Failure> {
         let mut refusal = match self.day(date).await {
             Err(ClientError::Refused(refusal)) if refusal.reason == Reason::DayOpen => refusal,
-            answer => return answer.map(|_| None).map_err(of_read),
+            answer => return answer.map(|_| None).map_err(Failure::from),
         };
         let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
         if journal.business_date.as_str() <= date {
@@ -300,12 +297,10 @@ impl Sealing<'_> {
         let body = Some(Body::DaySeal(Box::new(seal.to_proto())));
         let entry = if seal_seq == 0 {
             let (key, business_date) = (format!("seal-{date}"), date.to_string());
-            // Below level 4 the cluster can go back to a release that verifies only the first version of packs.
-            let is_raised = self.client.topology().await?.level >= level::CLEARING_RULES.into();
             let mark = v1::References { instruction_id: PACK_WITH_HOLDS.to_owned(), ..Default::default() };
             v1::Entry {
                 key,
-                references: is_raised.then_some(mark),
+                references: Some(mark),
                 kind: Kind::DaySeal.into(),
                 business_date,
                 body: body.clone(),

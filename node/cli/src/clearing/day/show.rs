@@ -10,7 +10,7 @@ use crate::common::books::digits_of;
 use crate::common::books::minor_units;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::frozen::{RecordFields, day_of, of_read, progress};
+use crate::common::frozen::{RecordFields, day_of, progress};
 use crate::common::once::parse_date;
 use crate::common::output::{Column, hex, print, printable, table, utc};
 use crate::money::{format_amount, format_count};
@@ -62,8 +62,7 @@ pub(crate) async fn show(args: ShowArgs) -> Result<(), Failure> {
         client.day_with_balances(&request, &progress).await
     } else {
         client.day(&request, &progress).await
-    };
-    let answer = answer.map_err(of_read)?;
+    }?;
     let (day, record) = day_of(&answer)?;
     if args.json {
         let mut value = json!(RecordFields::from(&record));

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access, Owner};
@@ -78,8 +79,8 @@ pub(super) struct Staging {
     target: PathBuf,
     root: PathBuf,
     is_own: IsOwn,
-    /// Keep a second run out. Earlier releases lock the directory; on NFS, only the lock of a file holds between machines.
-    locks: Vec<File>,
+    /// Keeps a second run out. On NFS, only the lock of a file holds between machines.
+    lock: Option<File>,
 }
 
 impl Staging {
@@ -109,16 +110,16 @@ impl Staging {
         let root = target.with_file_name(format!(".{}.part", name.to_string_lossy()));
         let open = || {
             durable::make_dirs(&root, Access::Ordinary)?;
-            Ok(vec![
-                File::open(&root)?,
-                durable::open(&root.join(LOCK), Access::Ordinary, durable::OFlags::RDWR)?,
-            ])
+            durable::open(&root.join(LOCK), Access::Ordinary, durable::OFlags::RDWR)
         };
-        let locks = open().map_err(failed)?;
-        if locks.iter().any(|lock| matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock))) {
+        let lock = open().map_err(failed)?;
+        // A run that has ended meanwhile has removed the file, whose lock then keeps nobody out.
+        if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock))
+            || lock.metadata().map_err(failed)?.nlink() == 0
+        {
             return Err(Failure::failed(format!("{}: another run is making a pack there", out.display())));
         }
-        let staging = Self { target, root, is_own, locks };
+        let staging = Self { target, root, is_own, lock: Some(lock) };
         staging
             .clear()
             .and_then(|()| durable::make_dirs(&staging.dir(), Access::Ordinary))
@@ -161,7 +162,7 @@ impl Drop for Staging {
     fn drop(&mut self) {
         let cleared = self.clear().and_then(|()| fs::remove_file(self.root.join(LOCK)));
         // NFS keeps a removed file in its directory while it is open.
-        self.locks.truncate(1);
+        self.lock = None;
         let _ = cleared.and_then(|()| fs::remove_dir(&self.root));
     }
 }

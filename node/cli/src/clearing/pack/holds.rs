@@ -49,7 +49,7 @@ impl HoldsWriter {
             .map_err(failed)
     }
 
-    /// Returns the pack's version. If the holds change no statement, the file is removed, so that earlier releases can verify the pack.
+    /// Returns the pack's version. If the holds change no statement, the file is removed, and the pack has version 1.
     pub(super) fn finish(mut self) -> Result<u32, PackError> {
         self.file.flush().map_err(failed)?;
         drop(self.file);

@@ -17,21 +17,19 @@ use tercet_proto::v1::get_entry_request::By;
 use super::derived::{derive, folders};
 use super::folder::{Staging, beside};
 use super::format::{
-    CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION_WITH_HOLDS,
-    json_file, write_entry,
+    CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, json_file, write_entry,
 };
 use super::holds::HoldsWriter;
 use super::output::Mode;
 use super::signed;
 use super::sources::{Day, read_record};
-use super::verifier::Needs;
 use crate::clearing::hashed::parts_of;
 use crate::clearing::signing::SignArgs;
 use crate::clearing::statement::files::clearing_house;
 use crate::common::books::consistency;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{day_of, of_read, progress};
+use crate::common::frozen::{day_of, progress};
 use crate::common::once::parse_date;
 use crate::common::output::{counted, hex, print, printable, progress_bar, warn};
 
@@ -45,8 +43,7 @@ Examples:
 
 The date must be sealed. Every node gives the same bytes. The pack appears whole or not at all, and replaces an earlier pack in that folder; a
 folder with other files is refused. Give each bank only its own folder below banks/: the rest shows everybody's payments.
-Signatures go into DIR.signed, where each bank has a folder that it can verify alone. If the pack needs a verifier of 0.4.0 or
-later, DIR.verifier.txt tells the auditor so.")]
+Signatures go into DIR.signed, where each bank has a folder that it can verify alone.")]
 pub(crate) struct MakeArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -62,10 +59,6 @@ pub(crate) struct MakeArgs {
     /// Reads the day from the node at the first endpoint, and from no other
     #[arg(long)]
     local: bool,
-    /// The newest format to use. 2 shows a POST with its hold's references, and needs a verifier of 0.4.0. Without it, 2 for a date that
-    /// `day seal` has sealed at level 4, and otherwise 1
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=2))]
-    pack_version: Option<u32>,
     #[command(flatten)]
     sign: SignArgs,
     /// Prints one JSON object
@@ -104,8 +97,8 @@ impl Head {
     }
 }
 
-/// Checks the sources in a folder, and adds the other files. Returns the number of folders with statements, and which verifier reads them.
-pub(super) fn complete(dir: &Path) -> Result<(usize, Needs), PackError> {
+/// Checks the sources in a folder, and adds the other files. Returns the number of folders with statements.
+pub(super) fn complete(dir: &Path) -> Result<usize, PackError> {
     let day = Day::read(dir)?;
     let folders = folders(&day);
     derive(dir, &day, &folders, Mode::Write)?;
@@ -115,7 +108,7 @@ pub(super) fn complete(dir: &Path) -> Result<(usize, Needs), PackError> {
             folder.path
         ));
     }
-    Ok((folders.len(), Needs::of_day(&day)))
+    Ok(folders.len())
 }
 
 /// Makes a pack.
@@ -126,8 +119,7 @@ pub(super) fn complete(dir: &Path) -> Result<(usize, Needs), PackError> {
 pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let signer = args.sign.load()?;
     let client = if args.local { args.endpoint.connect_to_one()? } else { args.endpoint.connect()? };
-    let (head, is_sealed_with_holds) = fetch_head(&client, &args).await?;
-    let with_holds = args.pack_version.map_or(is_sealed_with_holds, |version| version == VERSION_WITH_HOLDS);
+    let (head, with_holds) = fetch_head(&client, &args).await?;
     let staging = Staging::new(&args.out)?;
     let (dir, record) = (staging.dir(), &head.record);
     let earlier = read_record(&args.out).ok().filter(|earlier| earlier != record);
@@ -140,7 +132,7 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     head.write(&dir, version)?;
     let completed = tokio::task::spawn_blocking(move || complete(&dir)).await;
     let completed = completed.map_err(|error| Failure::failed(error.to_string()))?;
-    let (folders, needs) = completed.map_err(|error| Failure::from(error).while_doing("no pack is made"))?;
+    let folders = completed.map_err(|error| Failure::from(error).while_doing("no pack is made"))?;
     let subject = format!("journal {}, date {}, day hash {}", args.journal, record.date, hex(&record.hash()));
     let beside = beside(&args.out, signed::ENDING)?;
     let signatures =
@@ -152,13 +144,6 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
             warn(&format!("{} is that of the earlier pack", beside.display()))
         }
         None => {}
-    }
-    if let Some(note) = needs.write_note(&args.out)? {
-        warn(&format!(
-            "this pack needs a verifier of {} or later, and an older one may reject it as if it were forged: give the auditor {}, too",
-            needs.release,
-            note.display()
-        ));
     }
     if let Some(earlier) = earlier {
         warn(&format!(
@@ -172,7 +157,7 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
         let out = args.out.to_string_lossy();
         let mut made = json!({
             "journal": args.journal, "date": date, "day_hash": day_hash, "entries": entries, "folders": folders, "out": out,
-            "pack_version": needs.pack_version, "needs_verifier": needs.release,
+            "pack_version": version,
         });
         if signer.is_some() {
             made["signed"] = json!(beside.to_string_lossy());
@@ -184,8 +169,7 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let (journal, out) = (printable(&args.journal), args.out.display());
     let signed = signer.map(|_| format!("; signed in {}", beside.display())).unwrap_or_default();
     print(&format!(
-        "{journal}: the pack of {date} is in {out}: {entries}, {folders} with statements, for verifiers of {} or later{signed}\nday hash {day_hash}",
-        needs.release
+        "{journal}: the pack of {date} is in {out}: {entries}, {folders} with statements{signed}\nday hash {day_hash}"
     ))
 }
 
@@ -198,7 +182,7 @@ async fn fetch_head(client: &Client, args: &MakeArgs) -> Result<(Head, bool), Fa
         consistency: consistency.into(),
         ..Default::default()
     };
-    let answer = client.day_with_balances(&request, &progress(args.json)).await.map_err(of_read)?;
+    let answer = client.day_with_balances(&request, &progress(args.json)).await?;
     let (day, record) = day_of(&answer)?;
     if day.seal_seq == 0 {
         let (date, place) = (&args.date, if args.local { " as far as this node knows" } else { "" });

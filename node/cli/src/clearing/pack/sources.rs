@@ -65,10 +65,6 @@ pub(super) struct Day {
     pub(super) movements: Vec<Movements>,
     /// None in version 1.
     pub(super) holds: Option<Holds>,
-    /// Whether an amendment in the pack has a rule of level 4, which the program of 0.3.0 cannot parse.
-    pub(super) has_level_4_rules: bool,
-    /// Whether the pack has an amendment or a hold with a rule of level 5, which the program of 0.4.0 cannot parse.
-    pub(super) has_level_5_rules: bool,
 }
 
 fn read(dir: &Path, name: &str, most: u64) -> Result<Vec<u8>, PackError> {
@@ -114,8 +110,6 @@ impl Day {
             journal: settings.name,
             unproven_digits: labels.currencies.keys().cloned().collect(),
             holds: (labels.pack_version == VERSION_WITH_HOLDS).then(|| Holds::open(dir)).transpose()?,
-            has_level_4_rules: false,
-            has_level_5_rules: false,
             labels,
             seal,
             sealed_at_us,
@@ -135,7 +129,7 @@ impl Day {
 
     /// Follows the chain through the range, and notes the date's postings. Returns the currencies that amendments in the range add.
     fn scan_entries(&mut self, dir: &Path) -> Result<Vec<CurrencySpec>, PackError> {
-        let Self { record, rows, movements, labels, holds, has_level_4_rules, has_level_5_rules, .. } = self;
+        let Self { record, rows, movements, labels, holds, .. } = self;
         let failed = |error| PackError::of_io(ENTRIES, error);
         let mut file = BufReader::with_capacity(1 << 20, File::open(dir.join(ENTRIES)).map_err(failed)?);
         let row_at: HashMap<(&str, [u8; 3]), usize> =
@@ -156,16 +150,10 @@ impl Day {
             }
             let (entry_hash, kind) = (hashed.entry_hash(), hashed.entry.kind());
             (chain_hash, last_time) = (chain(&chain_hash, &entry_hash), hashed.recorded_at_us);
-            *has_level_5_rules |= kind == Kind::Hold && hashed.entry.extras().timeout_seconds().is_some();
             if kind == Kind::Amendment
                 && let Some(BodyView::Amendment(amendment)) = hashed.entry.extras().body
             {
                 amended.extend(amendment.currencies().filter(|_| hashed.is_booked));
-                *has_level_5_rules |= amendment.production || amendment.own_hold_timeouts;
-                *has_level_4_rules |= amendment.unique_references
-                    || amendment.settle_by_account
-                    || amendment.hold_timeout_seconds.is_some()
-                    || amendment.release_inherited_holds;
             }
             if !record.sessions.is_empty() && record.sessions.binary_search(&hashed.session).is_err() {
                 continue;

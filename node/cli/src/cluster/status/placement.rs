@@ -4,7 +4,7 @@ use tercet_proto::v1;
 
 use crate::common::output::{Column, counted, printable, table};
 
-/// The lines below a group's line, each after a line break. Empty if the leader reports nothing (an older version).
+/// The lines below a group's line, each after a line break. Empty if the leader reports nothing.
 pub(super) fn describe(status: &v1::GroupStatus) -> String {
     let mut text = String::new();
     for class in &status.classes {

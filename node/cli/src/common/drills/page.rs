@@ -1,7 +1,6 @@
 //! The report as one page of HTML that needs nothing else: the verdict, a picture of each step, and the checks.
 //!
-//! Invariants: every text from a file or a node is escaped; any report gives a page, because the console renders files that it has found;
-//! a report of 0.2.0 or 0.3.0 gives the page that its release wrote, because `drill verify` has no digest of that page.
+//! Invariants: every text from a file or a node is escaped; any report gives a page, because the console renders files that it has found.
 
 use std::fmt::Write as _;
 

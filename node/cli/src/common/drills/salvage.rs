@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tercet_ledger::epoch::Record;
-use tercet_ledger::level;
-use tercet_proto::client::{Client, ClientError};
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State as Recorded;
 
@@ -65,19 +64,12 @@ pub(crate) async fn look_up(
     takeover: Option<Takeover<'_>>,
     earlier: &[Salvage],
 ) -> Vec<Salvage> {
-    let detail = match tokio::time::timeout(TIMEOUT, histories(client)).await {
-        Ok(Ok(histories)) => return select(&histories, takeover, earlier),
+    let detail = match tokio::time::timeout(TIMEOUT, client.recovery()).await {
+        Ok(Ok(recovery)) => return select(&recovery.histories, takeover, earlier),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no leader answers".into(),
     };
     vec![Salvage { history: None, state: State::Unknown, detail }]
-}
-
-async fn histories(client: &Client) -> Result<Vec<v1::AbandonedHistory>, ClientError> {
-    if client.topology().await?.level < u32::from(level::RECOVERY) {
-        return Ok(Vec::new());
-    }
-    Ok(client.recovery().await?.histories)
 }
 
 fn select(
@@ -98,7 +90,7 @@ fn select(
     let mut found: Vec<_> =
         histories.iter().filter(is_relevant).map(|history| summarise(history, is_own(history))).collect();
     if takeover.is_some() && !histories.iter().any(is_own) {
-        let detail = format!("the cluster keeps no record of a takeover below level {}", level::RECOVERY);
+        let detail = "the cluster keeps no record of a takeover below level 4".to_owned();
         found.push(Salvage { history: None, state: State::NotTracked, detail });
     }
     found

@@ -7,7 +7,6 @@ use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::{self, AccountRule, Consistency};
 
 use super::{Limits, Which};
-use crate::common::books::ensure_level_four;
 use crate::common::exit::Failure;
 use crate::common::once::is_refused_as;
 
@@ -30,7 +29,6 @@ fn is_closed(account: &v1::Account) -> bool {
 /// The declaration that reserves an account. One that was closed is opened again.
 pub(super) async fn reserve(mut which: Which) -> Result<(Which, AccountRule, Option<Limits>), Failure> {
     let client = which.endpoint.connect()?;
-    ensure_level_four(&client).await?;
     client.account(&which.journal, &which.account).await?;
     which.account = reservation(&which.account);
     let was_ended = client

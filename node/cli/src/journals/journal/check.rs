@@ -5,7 +5,6 @@
 use clap::Args;
 use serde_json::json;
 use tercet_clearing::reservations::{Reservations, Reserved};
-use tercet_ledger::level::PRODUCTION;
 use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -14,7 +13,6 @@ use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::{self, AccountsRule, Consistency, DaysRule};
 
 use super::{JournalName, currencies_text};
-use crate::common::books::ensure_level;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{even_unread, print, printable, warn};
@@ -44,7 +42,6 @@ pub(crate) struct CheckArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Missing {
-    Level,
     /// A rule that only the creation of a journal can turn on.
     NewJournal,
     Floor,
@@ -54,7 +51,6 @@ enum Missing {
 impl Missing {
     const fn name(self) -> &'static str {
         match self {
-            Self::Level => "level",
             Self::NewJournal => "new_journal",
             Self::Floor => "floor",
             Self::Amendment => "amendment",
@@ -69,11 +65,10 @@ struct Point {
     command: String,
 }
 
-/// A journal and its cluster.
+/// A journal and its accounts.
 struct Survey<'a> {
     journal: &'a v1::Journal,
     accounts: Vec<v1::Account>,
-    has_level: bool,
     /// The flags that lead a command to this cluster, each behind a blank.
     connection: String,
 }
@@ -101,19 +96,13 @@ impl<'a> Survey<'a> {
         endpoint: &EndpointArgs,
         journal: &'a v1::Journal,
     ) -> Result<Self, Failure> {
-        let has_level = match ensure_level(client, PRODUCTION).await {
-            Err(failure) if failure.refusal.as_ref().is_some_and(|it| it.reason == Reason::LevelRefused) => {
-                false
-            }
-            other => other.map(|()| true)?,
-        };
         let accounts = client.accounts(&journal.name, None).await?;
         let endpoints = endpoint.endpoints_and_options()?.0.join(",");
         let mut connection = certs_flag(endpoint.certs());
         if !std::env::var("TERCET_ENDPOINT").is_ok_and(|own| own == endpoints) {
             connection.insert_str(0, &format!(" --endpoint {}", word(&endpoints)));
         }
-        Ok(Self { journal, accounts, has_level, connection })
+        Ok(Self { journal, accounts, connection })
     }
 
     fn rules(&self) -> impl Iterator<Item = &v1::AccountRule> {
@@ -135,15 +124,6 @@ impl<'a> Survey<'a> {
         let mut points = Vec::new();
         if journal.production {
             return points;
-        }
-        if !self.has_level {
-            points.push(Point {
-                missing: Missing::Level,
-                message: format!(
-                    "The cluster is below level {PRODUCTION}. Upgrade every node, and then raise the level."
-                ),
-                command: format!("tercet level raise{connection}"),
-            });
         }
         if let Some(rules) = self.lacking_for_good() {
             points.push(Point {
@@ -277,7 +257,6 @@ pub(super) async fn ensure_ready(
             survey.notes().iter().for_each(|note| warn(note));
             return Ok(());
         }
-        Some(first) if first.missing == Missing::Level => Reason::LevelRefused,
         Some(_) if journal.days() != DaysRule::Sessions => Reason::SessionsUnused,
         Some(_) => Reason::AccountConflict,
     };
@@ -309,10 +288,10 @@ mod tests {
         let amend = "tercet journal amend --production j";
         let create =
             "tercet journal create --production --currency CNY:2 --business-date 2026-01-05 j-production";
-        for (production, has_level, days, commands, noted) in [
-            (true, true, DaysRule::Sessions, vec![], vec!["SETTLEMENT", "BANK A"]),
-            (false, true, DaysRule::Sessions, vec![floor, amend], vec!["SETTLEMENT", "fund", "--sender"]),
-            (false, false, DaysRule::Labels, vec!["tercet level raise", create], vec![]),
+        for (production, days, commands, noted) in [
+            (true, DaysRule::Sessions, vec![], vec!["SETTLEMENT", "BANK A"]),
+            (false, DaysRule::Sessions, vec![floor, amend], vec!["SETTLEMENT", "fund", "--sender"]),
+            (false, DaysRule::Labels, vec![create], vec![]),
         ] {
             let journal = v1::Journal {
                 name: "j".into(),
@@ -329,7 +308,7 @@ mod tests {
                 account("C", Role::Position, Status::Closed, None),
                 account("fund", Role::Internal, Status::Open, None),
             ];
-            let survey = Survey { journal: &journal, accounts, has_level, connection: String::new() };
+            let survey = Survey { journal: &journal, accounts, connection: String::new() };
             assert_eq!(Vec::from_iter(survey.points().into_iter().map(|point| point.command)), commands);
             let notes = survey.notes();
             assert_eq!(notes.len(), noted.len(), "{notes:?}");

@@ -1,12 +1,10 @@
 //! `tercet journal create`.
 
 use clap::{ArgGroup, Args};
-use tercet_ledger::level::PRODUCTION;
 use tercet_proto::v1::{self, AccountsRule, Consistency, DaysRule, DurabilityClass, LateRule};
 
 use super::currencies::{explained, warn_of_nicknames};
 use super::{ClassArg, JournalName, append_amendment, lacks_unique_references, parse_currency, show_one};
-use crate::common::books::{ensure_level, ensure_level_four, ensure_no_old_node};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 
@@ -76,24 +74,10 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), Failure> {
         plain_names: args.plain_names,
         production: args.production,
     };
-    if args.production {
-        ensure_level(&client, PRODUCTION).await?;
-    }
-    if args.plain_names {
-        ensure_no_old_node(&client, "plain_names").await?;
-    }
-    if args.unique_references {
-        ensure_level_four(&client).await?;
-    }
     let created = client.create_journal(request).await;
     let mut journal = created.map_err(|error| explained(error.into(), &args.currencies))?;
     warn_of_nicknames(&args.currencies);
-    if args.plain_names && !journal.plain_names {
-        let why =
-            "the journal exists, but without --plain-names: a node of an older version has ignored that";
-        return Err(Failure::new(Exit::InPart, why));
-    }
-    if args.unique_references && lacks_unique_references(&client, &journal).await? {
+    if args.unique_references && lacks_unique_references(&journal) {
         let amended = append_amendment(
             &client,
             &journal,

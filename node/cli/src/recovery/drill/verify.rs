@@ -11,24 +11,14 @@ use tercet_proto::v1;
 
 use crate::common::connect::EndpointArgs;
 use crate::common::drills::report::{Report, Summary};
-use crate::common::drills::{JOURNAL, read, render};
+use crate::common::drills::{JOURNAL, read};
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{hex, print, printable, utc, warn};
 
-/// Releases 0.1.0 and 0.2.0 both wrote this version, and only the latter's pages can be reproduced.
-const AMBIGUOUS_VERSION: &str = "0.1.0";
-
-/// Labels of today's pages, each with the one that releases up to 0.3.0 wrote in its place.
-const EARLIER_LABELS: [(&str, &str); 3] = [
-    ("<td>the new leader accepts writes<", "<td>its first entry is placed<"),
-    ("<dt>Age of the restore point (RPO)<", "<dt>Age of the point (RPO)<"),
-    ("<small>in the cluster, but not in the backup<", "<small>in the cluster, and not in the point<"),
-];
-
-/// The fields by which the page of either kind of report is checked.
+/// The field by which the page of either kind of report is checked.
 #[derive(Deserialize)]
 struct Origin {
-    version: String,
+    /// None: the report is older than 0.4.0.
     page_sha256: Option<String>,
 }
 
@@ -92,45 +82,44 @@ fn check_page(path: &Path, json: &[u8]) -> Result<bool, Failure> {
         page => page.map_err(|error| Failure::failed(format!("{shown}: {error}")))?,
     };
     let origin: Origin = serde_json::from_slice(json).map_err(|error| Failure::input(error.to_string()))?;
-    if origin
-        .page_sha256
-        .map_or_else(|| is_rendered_from(&page, json), |digest| digest == hex(&sha256(&page)))
-    {
-        return Ok(true);
+    match origin.page_sha256 {
+        Some(digest) if digest == hex(&sha256(&page)) => Ok(true),
+        Some(_) => Err(Failure::new(
+            Exit::Verification,
+            format!("{shown} is not the page that the drill has written"),
+        )),
+        None => {
+            warn(&format!(
+                "{shown} is not verified: releases before 0.4.0 recorded no digest of the page; rely on the JSON"
+            ));
+            Ok(false)
+        }
     }
-    if origin.version == AMBIGUOUS_VERSION {
-        warn(&format!(
-            "{shown} is not verified: it was changed, or written by release 0.1.0; rely on the JSON"
-        ));
-        return Ok(false);
-    }
-    Err(Failure::new(Exit::Verification, format!("{shown} is not the page that the drill has written")))
-}
-
-/// Compares a page without a digest to what its report gives. Releases up to 0.3.0 escaped apostrophes and broke lines between tags.
-fn is_rendered_from(page: &[u8], json: &[u8]) -> bool {
-    let normalised = |page: &str| page.replace(">\n<", "><").replace("&#39;", "'");
-    let as_released =
-        |page: String| EARLIER_LABELS.iter().fold(page, |page, (now, then)| page.replace(now, then));
-    std::str::from_utf8(page)
-        .ok()
-        .zip(render(json).map(as_released))
-        .is_some_and(|(page, expected)| normalised(page) == normalised(&expected))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::common::drills::render;
 
-    /// These pages were written by the rendering code of release 0.3.0. Do not regenerate them.
+    /// These reports were written by release 0.3.0. Do not regenerate them.
     #[test]
-    fn a_page_without_a_digest_is_compared_with_its_report() {
-        for (json, page) in [
-            (include_str!("pages/yearly.json"), include_str!("pages/yearly.html")),
-            (include_str!("pages/restore.json"), include_str!("pages/restore.html")),
-        ] {
-            assert!(is_rendered_from(page.as_bytes(), json.as_bytes()));
-            assert!(!is_rendered_from(page.replace("at most ", "at most 1").as_bytes(), json.as_bytes()));
+    fn a_report_without_a_digest_is_read_and_its_page_is_not_vouched_for() {
+        for json in [&include_bytes!("reports/yearly.json")[..], include_bytes!("reports/restore.json")] {
+            let page = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&page, render(json).unwrap()).unwrap();
+            assert!(read(json).is_ok());
+            assert!(!check_page(page.path(), json).unwrap());
+        }
+    }
+
+    #[test]
+    fn a_page_must_have_the_digest_that_its_report_states() {
+        let json = serde_json::json!({ "page_sha256": hex(&sha256(b"passed")) }).to_string();
+        let page = tempfile::NamedTempFile::new().unwrap();
+        for (text, expected) in [("passed", Ok(true)), ("passed!", Err(Exit::Verification))] {
+            std::fs::write(&page, text).unwrap();
+            assert_eq!(check_page(page.path(), json.as_bytes()).map_err(|failure| failure.exit), expected);
         }
     }
 }

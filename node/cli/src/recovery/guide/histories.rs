@@ -110,7 +110,7 @@ pub(super) async fn salvage(
     let Some(next) = next(all, &at_hand, !sources.from.is_empty()) else {
         let count =
             if at_hand.is_empty() { 0 } else { sources.count_overlooked(client, all, &folders).await };
-        return (count > 0).then(|| overlooked(count, all, salvage(""), shell));
+        return (count > 0).then(|| overlooked(count, salvage("")));
     };
     let (name, steps) = match next {
         Next::Salvage => ("salvage", vec![Step::run(BOOK, salvage(""))]),
@@ -149,17 +149,12 @@ pub(super) async fn salvage(
 }
 
 /// The stage for entries that are missing although every history is closed.
-fn overlooked(count: u64, all: &[Abandoned], salvage: String, shell: &Shell) -> Stage {
-    let mut step = Step::run(BOOK, salvage);
-    if !all.iter().any(|history| history.records_ends) {
-        let why = "To leave some of them out, raise the level first: only then can the cluster record that decision.";
-        step = step.or(vec![Step::run(why, shell.tercet("level raise")).decision()]);
-    }
+fn overlooked(count: u64, salvage: String) -> Stage {
     let summary = format!(
         "the sources hold {} that the cluster lacks",
         counted(count, "entry or change", "entries or changes")
     );
-    Stage { name: "salvage", summary, steps: vec![step] }
+    Stage { name: "salvage", summary, steps: vec![Step::run(BOOK, salvage)] }
 }
 
 /// The steps of a write-off. There are none while entries are undecided.

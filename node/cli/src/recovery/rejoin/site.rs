@@ -2,7 +2,7 @@
 //!
 //! Invariant: the request names no node that votes or runs in the present epoch, because it would also permit replacing that node.
 
-use tercet_ledger::approval::{CALLS_MAX, Call, EVERY_GROUP_LEVEL};
+use tercet_ledger::approval::{CALLS_MAX, Call};
 use tercet_ledger::epoch::Epoch;
 use tercet_proto::text::quote;
 use tercet_proto::v1::change_member_request::Change;
@@ -25,11 +25,10 @@ pub(super) async fn ask(site: &str, endpoint: &EndpointArgs, approval: &Approval
     let topology = client.topology().await?;
     let views = ask_all(&client, topology.nodes).await;
     let nodes = left_out(&views, site)?;
-    let is_compact = topology.groups > 1 && topology.level >= u32::from(EVERY_GROUP_LEVEL);
     let mut requested = Vec::new();
     for node in &nodes {
         let per_group = calls(&changes(&client, node, Change::Replace, &[], false).await?)?;
-        if is_compact {
+        if topology.groups > 1 {
             requested.extend(per_group.first().and_then(Call::in_every_group));
         } else {
             requested.extend(per_group);
@@ -37,10 +36,8 @@ pub(super) async fn ask(site: &str, endpoint: &EndpointArgs, approval: &Approval
     }
     if requested.len() > CALLS_MAX {
         let why = format!(
-            "{} nodes in {} groups are more than the {CALLS_MAX} calls that one approval holds below level {EVERY_GROUP_LEVEL}: ask for \
-             each node with --data-dir, or run `tercet level raise` first",
-            nodes.len(),
-            topology.groups
+            "{} nodes are more than the {CALLS_MAX} calls that one approval holds: ask for each node with --data-dir",
+            nodes.len()
         );
         return Err(Failure::new(Exit::Refused, why));
     }

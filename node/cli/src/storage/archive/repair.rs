@@ -168,7 +168,7 @@ pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {
         Archive::open(dir.folder(), Limits::default(), &node.incarnation.to_string()).map_err(refused)?;
     log.attach_own(archive.clone())
         .or_else(|error| if error == ArchiveError::Missing { Ok(()) } else { Err(refused(error)) })?;
-    // Below level 2 there are no units, and nothing may be written.
+    // A directory without units is left as it is.
     if !archive.groups().is_empty() {
         archive.claim(cluster).map_err(refused)?;
     }

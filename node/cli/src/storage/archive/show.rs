@@ -75,7 +75,6 @@ async fn answer(
     for group in std::mem::take(&mut status.groups) {
         let (number, archive) = (group.group, group.archive.unwrap_or_default());
         let mut files = lists.then(Vec::new);
-        // A node of an older version has no units, and cannot list them.
         if lists && archive.units > 0 {
             let listed = client.units(&client.endpoint_of(&view.info), number).await;
             files = Some(listed.map_err(|error| error.to_string())?);
@@ -114,10 +113,7 @@ fn describe(nodes: &[Node]) -> String {
         };
         let (segments, bound) = (status.log_segments, status.log_bound_segments);
         if bound == 0 {
-            // A new node learns the cluster's level only when it catches up.
-            notes.push(format!(
-                "{name}: archives nothing below level 2 (`tercet level raise`), or before it has caught up"
-            ));
+            notes.push(format!("{name}: archives nothing before it has caught up"));
         } else if segments > bound {
             notes.push(format!("{name}: its log has {segments} segments, more than its bound of {bound}"));
         }

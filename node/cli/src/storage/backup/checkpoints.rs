@@ -155,9 +155,6 @@ impl Taker {
             return Ok(false);
         }
         let (view, mut live) = self.nodes.look()?;
-        if when == When::Auto && !live.gives_checkpoints() {
-            return Ok(false);
-        }
         self.known.retain(|_, (_, asked)| asked.elapsed() < BELIEVED);
         let mut has_stored = false;
         for group in 0..view.groups {

@@ -12,7 +12,6 @@ use tercet_backup::{
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
-use tercet_replica::level::CHECKPOINTS;
 use tercet_storage::archive::{unit_name, verify_unit};
 use tercet_storage::cipher::KeyId;
 use tercet_storage::{GroupId, LogPoint, LogRecord};
@@ -42,7 +41,6 @@ pub(super) struct Nodes {
     named: Vec<String>,
     /// From the last topology that was heard.
     others: Vec<String>,
-    level: u32,
 }
 
 /// A cluster during one round.
@@ -97,7 +95,7 @@ impl Nodes {
         let (given, client) = (endpoint.endpoints_and_options()?.0, endpoint.connect()?);
         let normal = |address| client.endpoint_of(&v1::NodeInfo { client: address, ..Default::default() });
         let named = given.into_iter().map(normal).collect();
-        Ok(Self { runtime: Handle::current(), client, named, others: Vec::new(), level: 0 })
+        Ok(Self { runtime: Handle::current(), client, named, others: Vec::new() })
     }
 
     fn endpoints(&self) -> impl Iterator<Item = &String> {
@@ -145,7 +143,6 @@ impl Nodes {
                 topology.nodes.iter().filter(|node| node.role != "former" && !node.client.is_empty());
             let endpoints = members.map(|node| self.client.endpoint_of(node));
             self.others = endpoints.filter(|endpoint| !self.named.contains(endpoint)).collect();
-            self.level = topology.level;
         }
         let (began, time_us) = (Instant::now(), now_us());
         let (answers, errors) = self.runtime.block_on(Box::pin(self.statuses()));
@@ -276,11 +273,6 @@ impl Live<'_> {
             .filter(|of| group.is_none_or(|group| of.group == group))
             .filter_map(|of| of.archive.as_ref());
         archives.into_iter().any(|archive| archive.holes > 0)
-    }
-
-    /// Whether the cluster is at the level at which its nodes give checkpoints.
-    pub(super) fn gives_checkpoints(&self) -> bool {
-        self.nodes.level >= u32::from(CHECKPOINTS)
     }
 
     /// The time by the nodes' clocks and this machine's together.
@@ -432,7 +424,7 @@ impl Log for Live<'_> {
                 }
             }
         });
-        // Below their level the nodes give no unit, which is no reason to end the backup.
+        // That no node gives the unit is no reason to end the backup.
         fetched
             .map(Some)
             .map_err(|error| BackupError::Source(format!("records are lost on every node; {error}")))
