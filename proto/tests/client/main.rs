@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod backwards;
 mod cluster;
 mod combining;
 mod holds;

@@ -443,3 +443,61 @@ impl<'a> Facts<'a> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tercet_ledger::epoch;
+
+    use super::*;
+
+    fn end(node_id: u64, index: u64) -> OldEnd {
+        let groups = vec![v1::old_end::Record { term: 1, index, ..Default::default() }];
+        OldEnd { node_id, incarnation: 1, groups, ..Default::default() }
+    }
+
+    /// A final end closes a history, and with it the search for acknowledged entries behind that end.
+    #[test]
+    fn no_statement_makes_the_end_of_an_incomplete_directory_final() {
+        let record = Record {
+            cluster_id: [7; 16],
+            follows: Epoch::FIRST,
+            made_at_us: 0,
+            survivors: Vec::new(),
+            lost_zones: Vec::new(),
+            left_out: Vec::new(),
+            groups: Vec::new(),
+            losses: Vec::new(),
+            confirmed_by: Vec::new(),
+        };
+        let history = Abandoned::untracked(record, Epoch::FIRST);
+        let order = Order { book: true, is_final: true, ..Order::default() };
+        let own = end(1, 10);
+        // Whether the directory shows no damage, another end that is known, and whether the directory is incomplete.
+        for (is_whole, known, expected) in [
+            (true, None, false),
+            (true, Some(end(1, 9)), false),
+            (true, Some(end(2, 11)), false),
+            (true, Some(end(1, 11)), true),
+            (false, None, true),
+            (false, Some(end(1, 9)), true),
+            (false, Some(end(2, 11)), true),
+            (false, Some(end(1, 11)), true),
+        ] {
+            let facts = Facts {
+                history: &history,
+                order: &order,
+                takeovers: Vec::new(),
+                branches: Vec::new(),
+                ends: known.iter().chain([&own]).cloned().collect(),
+                read: vec![own.clone()],
+            };
+            for standing in [Standing::Member, Standing::Fenced] {
+                let state = epoch::State { standing, ..epoch::State::FIRST };
+                let directory = Directory { state, is_set_aside: false, is_whole };
+                let case = format!("{standing:?}, whole: {is_whole}, known: {known:?}");
+                assert_eq!(facts.is_incomplete(&own, &directory), expected, "{case}");
+                assert_eq!(facts.as_stated(&own, &directory).is_none(), expected, "{case}");
+            }
+        }
+    }
+}

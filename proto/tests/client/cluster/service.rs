@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use prost::Message;
+use tercet_proto::canonical::sha256;
 use tercet_proto::client::{LEADER_ID_METADATA, LEADER_METADATA};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -106,7 +107,7 @@ impl Node {
     fn chain_hash(&self, seq: u64) -> Bytes {
         let entries = self.world.entries.borrow();
         let keys = entries.iter().take(usize::try_from(seq).unwrap()).map(|entry| entry.key.as_str());
-        keys.fold(format!("{seq}"), |hash, key| hash + "," + key).into()
+        keys.fold(sha256(b"j"), |hash, key| sha256(&[hash, sha256(key.as_bytes())].concat())).to_vec().into()
     }
 
     fn check_history(&self, from_seq: u64, after: &Bytes) -> Result<(), Status> {
@@ -161,9 +162,13 @@ impl Node {
                     return;
                 }
                 if seq != node.world.skip_seq.load(Ordering::SeqCst) {
-                    let chain_hash = node.chain_hash(seq);
-                    let entries =
-                        vec![v1::StoredEntry { seq, entry: Some(entry), chain_hash, ..Default::default() }];
+                    let entries = vec![v1::StoredEntry {
+                        seq,
+                        entry_hash: sha256(entry.key.as_bytes()).to_vec().into(),
+                        chain_hash: node.chain_hash(seq),
+                        entry: Some(entry),
+                        ..Default::default()
+                    }];
                     if sender
                         .send(Ok(v1::ReadResponse { entries, head_seq, ..Default::default() }))
                         .await

@@ -100,3 +100,54 @@ proptest! {
         }
     }
 }
+
+/// Gives each hold in the index a row of its own, as releases before 0.5.0 stored it: in a slot, or under its sequence number.
+fn split_blocks(replica: &Replica, in_slots: bool) {
+    const MARK: u64 = 1 << 63;
+    let blocks = rows(replica);
+    replica.index.commit(blocks.iter().map(|(key, _)| (key.clone(), None)).collect());
+    let mut slots = MARK..;
+    for (key, value) in blocks {
+        let (first_seq, mut rest) = value.split_first_chunk().unwrap();
+        while let Some((&[offset, a, b, c, d], tail)) = rest.split_first_chunk() {
+            let seq = u64::from_le_bytes(*first_seq) - MARK + u64::from(offset);
+            let (hold, tail) = tail.split_at(u32::from_le_bytes([a, b, c, d]) as usize);
+            let (row, value) = if in_slots {
+                (slots.next().unwrap(), [&seq.to_le_bytes(), hold].concat())
+            } else {
+                (seq, hold.to_vec())
+            };
+            replica.index.commit(vec![([&key[..key.len() - 8], &row.to_be_bytes()].concat(), Some(value))]);
+            rest = tail;
+        }
+    }
+}
+
+/// The holds 16 and 32 are the first ones of their blocks.
+#[test]
+fn posting_a_hold_leaves_all_other_holds_with_rows_of_their_own_open() {
+    let keys = Vec::from_iter((1..=33).map(|seq| format!("hold-{seq}")));
+    for (in_slots, posted) in
+        [false, true].into_iter().flat_map(|form| keys.iter().map(move |key| (form, key)))
+    {
+        let mut replica = with_slots();
+        replica.index.files().1.allow_balance_logs();
+        replica.append(keys.iter().map(|key| hold(key)).collect());
+        replica.checkpoint();
+        split_blocks(&replica, in_slots);
+        assert_eq!(rows(&replica).len(), keys.len());
+        replica.restart();
+
+        let content_hash = EntryHasher::of(&hold(posted)).unwrap().content_hash().to_vec().into();
+        let link = Link { relation: Relation::Posts.into(), key: posted.clone(), content_hash };
+        let post = Entry { kind: Kind::Post.into(), link: Some(Box::new(link)), ..payment("post", "B", 2) };
+        assert_eq!(send(&mut replica, &request("j", vec![post]), Some(&hold(posted))), None);
+        replica.checkpoint();
+        replica.restart();
+
+        let journal = replica.ledger.journal("j").unwrap();
+        let open = Vec::from_iter(journal.holds_after(0).map(|seq| journal.hold(seq).unwrap().key));
+        let others = Vec::from_iter(keys.iter().filter(|key| *key != posted).cloned());
+        assert_eq!(open, others, "{posted} was posted; in slots: {in_slots}");
+    }
+}

@@ -251,3 +251,48 @@ fn exactly_what_is_available_to_hold_can_be_held() {
         );
     }
 }
+
+/// The POST of an inherited or a salvaged hold may be among the lost entries, so a VOID could free money that was paid.
+#[test]
+fn an_open_recovery_suspends_the_own_timeouts_of_inherited_and_salvaged_holds() {
+    const KEYS: [&str; 3] = ["inherited", "salvaged", "new"];
+    let timed = |key| Entry {
+        kind: Kind::Hold.into(),
+        body: Some(Body::Hold(Box::new(HoldTerms { timeout_seconds: 60 }))),
+        ..payment(key, "B", 1)
+    };
+    let note = Entry {
+        kind: Kind::Note.into(),
+        postings: Vec::new(),
+        ..payment(&salvaged_hold_key("salvaged"), "B", 1)
+    };
+    // Whether the recovery is open, whether an operator has released the holds, the seconds since they were booked, and the due ones.
+    for (is_recovering, is_released, seconds, expected) in [
+        (true, false, 59, &[][..]),
+        (true, false, 60, &["new"]),
+        (true, false, 86_400, &["new"]),
+        (true, true, 59, &[]),
+        (true, true, 60, &KEYS),
+        (false, false, 59, &[]),
+        (false, false, 60, &KEYS),
+    ] {
+        let mut replica = house();
+        amend(&mut replica, Amendment { own_hold_timeouts: true, ..Default::default() });
+        assert_eq!(append(&mut replica, &timed("inherited")), None);
+        replica.command(&Command::OpenEpoch(Box::new(takeover(Epoch::FIRST))));
+        for entry in [&note, &timed("salvaged"), &timed("new")] {
+            assert_eq!(append(&mut replica, entry), None);
+        }
+        let now_us = replica.ledger.recorded_at_us() + seconds * 1_000_000;
+        if is_released {
+            amend(&mut replica, Amendment { release_inherited_holds: true, ..Default::default() });
+        }
+        restart(&mut replica);
+        let ledger = &replica.ledger;
+        let holds = ledger.timed_holds(ledger.journal("j").unwrap(), is_recovering).unwrap();
+        let is_due =
+            |key: &&str| holds.is_due(ledger.locate_key("j", key).unwrap().unwrap(), now_us).unwrap();
+        let due = Vec::from_iter(KEYS.into_iter().filter(is_due));
+        assert_eq!(due, expected, "recovering: {is_recovering}, released: {is_released}, after {seconds} s");
+    }
+}

@@ -134,13 +134,7 @@ impl Check<'_> {
                 break;
             }
             let stages = ledger.settlements(self.journal, number)?;
-            let is_owed = |row: &PositionRow| {
-                let is_final = stages
-                    .iter()
-                    .any(|it| it.currency.as_bytes() == row.currency && it.stage() == Stage::Final);
-                !row.participant.is_empty() && row.totals.balance() != 0 && !is_final
-            };
-            if record.session.date == date && record.positions.iter().any(is_owed) {
+            if record.session.date == date && !is_settled(&record.positions, &stages) {
                 return Ok(Some(number));
             }
         }
@@ -155,6 +149,52 @@ impl Check<'_> {
             Some(Waiver::Booked) => Ok(()),
             Some(Waiver::Missing(wider)) => Err(finding.refusal(&key).with("whole_recovery_key", wider)),
             None => Err(finding.refusal(&key)),
+        }
+    }
+}
+
+/// Whether each currency in which a participant of a session owes or is owed something is FINAL.
+fn is_settled(positions: &[PositionRow], stages: &[v1::SessionSettlement]) -> bool {
+    let is_final = |row: &PositionRow| {
+        stages.iter().any(|it| it.currency.as_bytes() == row.currency && it.stage() == Stage::Final)
+    };
+    positions.iter().filter(|row| !row.participant.is_empty() && row.totals.balance() != 0).all(is_final)
+}
+
+#[cfg(test)]
+mod tests {
+    use Stage::{Final, Prepared};
+
+    use super::*;
+    use crate::ledger::Totals;
+
+    #[test]
+    fn a_session_is_settled_when_each_currency_with_a_debt_is_final() {
+        let row = |participant: &str, currency: &[u8; 3], debits, credits| PositionRow {
+            participant: participant.into(),
+            currency: *currency,
+            totals: Totals { debits, credits },
+        };
+        // A owes CZK, and is owed EUR. Its USD cancel out, and the GBP are on no participant's accounts.
+        let positions =
+            [row("A", b"CZK", 5, 0), row("A", b"EUR", 0, 7), row("A", b"USD", 3, 3), row("", b"GBP", 1, 0)];
+        for (stages, expected) in [
+            (&[][..], false),
+            (&[("CZK", Final)], false),
+            (&[("EUR", Final)], false),
+            (&[("USD", Final)], false),
+            (&[("CZK", Final), ("EUR", Prepared)], false),
+            (&[("CZK", Prepared), ("EUR", Final)], false),
+            (&[("CZK", Final), ("EUR", Final)], true),
+            (&[("CZK", Final), ("EUR", Final), ("USD", Prepared)], true),
+        ] {
+            let settlement = |&(currency, stage): &(&str, Stage)| v1::SessionSettlement {
+                currency: currency.into(),
+                stage: stage.into(),
+                ..Default::default()
+            };
+            let settlements = Vec::from_iter(stages.iter().map(settlement));
+            assert_eq!(is_settled(&positions, &settlements), expected, "{stages:?}");
         }
     }
 }
