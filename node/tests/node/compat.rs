@@ -1,10 +1,11 @@
-//! What released commits stored keeps opening, and what they offered keeps working (docs/compatibility.md).
+//! What released commits stored keeps opening, and what the last release offered keeps working (docs/compatibility.md).
 //!
 //! Invariant: everything expected here was recorded from the release itself, in `node/tests/fixtures`.
 
+mod books;
 mod checkpoints;
 mod cluster;
-mod items;
 mod lists;
+mod refusal;
 mod surface;
 mod transcript;

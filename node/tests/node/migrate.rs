@@ -4,7 +4,6 @@
 mod fixture;
 mod formats;
 mod interrupted;
-mod paths;
 mod refusals;
 
 use std::collections::BTreeMap;

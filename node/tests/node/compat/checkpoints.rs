@@ -78,8 +78,8 @@ fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut C
         level = restored.cluster().map_or(level, |record| record.level);
         let Some((_, applied)) = restored.applied() else { continue };
         assert_eq!(lost_tables(&index, group), None, "{place}");
-        if archive.last_offloaded(group).is_some() {
-            // Its old records are in the backup, where the transcript reads them.
+        if archive.last_offloaded(group).is_some() || archive.totals(group).holes > 0 {
+            // Its old records are in the backup or lost. The transcript compares its answers.
             continue;
         }
         let mut stored = pairs(&index, &Ledger::key_prefix(group));

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 use tempfile::TempDir;
 use tercet_proto::tls::{Certs, connect_to_metrics};
 use tercet_proto::topology::{Node, Topology};
@@ -21,6 +22,8 @@ use super::lists::releases;
 const DEADLINE: Duration = Duration::from_secs(120);
 /// Stands for a free address in `topology.template`.
 const ADDRESS: &str = "@address@";
+/// A directory below this level needs `--migrate`.
+pub(super) const LOWEST_LEVEL: u16 = 5;
 
 /// The archives of all releases, without `.tar.zst`.
 pub(super) fn fixtures() -> Vec<PathBuf> {
@@ -56,6 +59,12 @@ pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result
     }
 }
 
+/// The JSON values that follow each other in a text.
+pub(super) fn json_values(text: &str) -> Result<Vec<Value>, String> {
+    let values: Result<_, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
+    values.map_err(|error| format!("{error}: {text}"))
+}
+
 struct Process(Child);
 
 impl Drop for Process {
@@ -78,6 +87,8 @@ pub(super) struct Ended {
 pub(super) struct Cluster {
     running: BTreeMap<String, Process>,
     pub(super) topology: Topology,
+    /// Whether nodes start with `--migrate`: the directories were below [`LOWEST_LEVEL`] when they were unpacked.
+    migrates: bool,
     folder: TempDir,
 }
 
@@ -96,7 +107,33 @@ impl Cluster {
         let path = folder.path().join("topology.toml");
         fs::write(&path, text).expect("the topology is written");
         let topology = Topology::load(&path).expect("the release's topology file is read");
-        Self { running: BTreeMap::new(), topology, folder }
+        let mut cluster = Self { running: BTreeMap::new(), topology, migrates: false, folder };
+        let is_old = |node: &Node| cluster.level_of(&node.name).is_some_and(|level| level < LOWEST_LEVEL);
+        cluster.migrates = cluster.topology.nodes.iter().any(is_old);
+        cluster
+    }
+
+    /// The level that a node's directory states. None: the node has not got its cluster's topology yet.
+    pub(super) fn level_of(&self, name: &str) -> Option<u16> {
+        let text = fs::read_to_string(self.path(name).join("TOPOLOGY")).ok()?;
+        let level = text.lines().find_map(|line| line.strip_prefix("level = ")).expect("a level");
+        Some(level.parse().expect("a number"))
+    }
+
+    /// Kills the nodes, moves their directories and flags into `lost`, and gives the cluster the new name that a restore needs.
+    pub(super) fn lose(&mut self) {
+        self.running.clear();
+        fs::create_dir(self.path("lost")).expect("a folder");
+        let names =
+            self.topology.nodes.iter().flat_map(|node| [node.name.clone(), format!("{}.flags", node.name)]);
+        for name in names.filter(|name| self.path(name).exists()) {
+            fs::rename(self.path(&name), self.path("lost").join(&name)).expect("it is moved");
+        }
+        let renamed =
+            self.read("topology.toml").replace("cluster = { name = \"", "cluster = { name = \"new-");
+        fs::write(self.path("topology.toml"), renamed).expect("the topology is written");
+        // A restored directory needs no migration.
+        self.migrates = false;
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -130,15 +167,18 @@ impl Cluster {
         Process(child.expect("tercet starts"))
     }
 
-    /// Starts nodes, and waits until they serve. The file `NAME.flags` may have further flags of a node.
+    /// The command that runs a node, without `--migrate`. The file `NAME.flags` may have further flags.
+    pub(super) fn serve_line(&self, name: &str) -> String {
+        let certs = if self.path("certs").exists() { format!("--certs certs/{name}") } else { String::new() };
+        let flags = format!("{name}.flags");
+        let flags = if self.path(&flags).exists() { self.read(&flags) } else { String::new() };
+        format!("serve --topology topology.toml --node {name} --data-dir {name} {certs} {flags}")
+    }
+
+    /// Starts nodes, and waits until they serve.
     pub(super) fn start(&mut self, names: &[String]) -> Result<(), String> {
         for name in names {
-            let certs =
-                if self.path("certs").exists() { format!("--certs certs/{name}") } else { String::new() };
-            let flags = format!("{name}.flags");
-            let flags = if self.path(&flags).exists() { self.read(&flags) } else { String::new() };
-            let line =
-                format!("serve --topology topology.toml --node {name} --data-dir {name} {certs} {flags}");
+            let line = self.serve_line(name) + if self.migrates { " --migrate" } else { "" };
             self.running.insert(name.clone(), self.spawn(&line, name));
         }
         for name in names {

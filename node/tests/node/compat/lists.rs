@@ -1,4 +1,4 @@
-//! Compares today's facts with the lists of the releases, and reads the facts of a command line.
+//! Compares today's facts with the lists of the last release, and reads the facts of a command line.
 //!
 //! A list has lines of `subject: fact fact ...`, as `fixtures/record/surface.py` writes them. The tests of chaos and bench include
 //! this file, too.
@@ -11,40 +11,70 @@ use std::process::Command;
 /// The facts about each subject.
 pub(crate) type Facts = BTreeMap<String, Vec<String>>;
 
-/// The folder of each release.
-pub(crate) fn releases() -> Vec<PathBuf> {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/tests/fixtures");
-    let names = fs::read_to_string(fixtures.join("releases.txt")).expect("the list of releases");
-    assert!(!names.is_empty(), "no release is listed");
-    names.lines().map(|name| fixtures.join(name)).collect()
+pub(crate) fn fixtures_folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/tests/fixtures")
 }
 
-/// Reads a recorded list.
-pub(crate) fn read_list(path: &Path) -> Facts {
-    let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+/// The folder of each release, oldest first.
+pub(crate) fn releases() -> Vec<PathBuf> {
+    let names = fs::read_to_string(fixtures_folder().join("releases.txt")).expect("the list of releases");
+    assert!(!names.is_empty(), "no release is listed");
+    names.lines().map(|name| fixtures_folder().join(name)).collect()
+}
+
+/// Reads a list of the last release.
+pub(crate) fn released(list: &str) -> Facts {
+    let path = releases().pop().expect("a release").join(list);
+    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     assert!(!text.is_empty(), "{} is empty", path.display());
+    parse(&text)
+}
+
+pub(crate) fn parse(list: &str) -> Facts {
     let read = |line: &str| {
         let (subject, facts) = line.split_once(':').expect("a subject");
         (subject.to_owned(), facts.split_whitespace().map(str::to_owned).collect())
     };
-    text.lines().map(read).collect()
+    list.lines().map(read).collect()
 }
 
-/// Fails if a subject or a fact in this list of any release is not among today's.
+/// Fails if a subject or a fact in this list is not among today's, unless the changelog announces that.
 pub(crate) fn assert_kept(list: &str, today: &Facts) {
-    for path in releases().iter().map(|release| release.join(list)) {
-        let mut lost = Vec::new();
-        for (subject, facts) in read_list(&path) {
-            match today.get(&subject) {
-                None => lost.push(format!("{subject} is gone")),
-                Some(now) if facts.iter().all(|fact| now.contains(fact)) => {}
-                Some(now) => {
-                    lost.push(format!("{subject} was `{}` and is `{}`", facts.join(" "), now.join(" ")))
-                }
-            }
+    let changelog = Path::new(env!("CARGO_MANIFEST_DIR")).join("../CHANGELOG.md");
+    let lost = unannounced(&released(list), today, &fs::read_to_string(changelog).expect("the changelog"));
+    assert!(
+        lost.is_empty(),
+        "{list} is not kept, and CHANGELOG.md's top section does not say so:\n{}",
+        lost.join("\n")
+    );
+}
+
+/// The subjects that are gone or have lost a fact, and that the changelog's top section does not have in backticks. The name of a
+/// command or a message that is gone covers its parts.
+pub(crate) fn unannounced(released: &Facts, today: &Facts, changelog: &str) -> Vec<String> {
+    let top = changelog.split("\n## ").nth(1).unwrap_or_default();
+    let quoted: Vec<&str> = top.split('`').skip(1).step_by(2).map(name_of).collect();
+    let is_named = |subject: &str| quoted.contains(&name_of(subject));
+    let is_announced = |subject: &str| {
+        let mut wholes = subject.match_indices([' ', '.']).map(|(end, _)| &subject[..end]);
+        is_named(subject)
+            || wholes
+                .any(|whole| released.contains_key(whole) && !today.contains_key(whole) && is_named(whole))
+    };
+    let loss = |(subject, facts): (&String, &Vec<String>)| match today.get(subject) {
+        None => Some(format!("`{}` is gone", name_of(subject))),
+        Some(now) if facts.iter().all(|fact| now.contains(fact)) => None,
+        Some(now) => {
+            Some(format!("`{}` was \"{}\" and is \"{}\"", name_of(subject), facts.join(" "), now.join(" ")))
         }
-        assert!(lost.is_empty(), "{} is not kept:\n{}", path.display(), lost.join("\n"));
-    }
+    };
+    released.iter().filter(|(subject, _)| !is_announced(subject)).filter_map(loss).collect()
+}
+
+/// How a changelog writes a subject: `find --no-follow-holds`, `tercet-bench nvme` or `Peer.InstallSnapshot`.
+fn name_of(subject: &str) -> &str {
+    let name = subject.split_once(" tercet.v1.").map(|(_, name)| name);
+    name.or_else(|| subject.strip_prefix("tercet ")).unwrap_or(subject)
 }
 
 /// A program's subcommands, flags, arguments and documented exit codes.

@@ -1,23 +1,40 @@
-//! The command line, the protocol and the reasons of every release are still there.
+//! The command line, the protocol and the reasons of the last release are still there, unless the changelog says otherwise.
 
 use prost::Message as _;
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
-use tercet_node::level::{FIRST, SPOKEN};
 use tercet_proto::reason::Reason;
 
-use super::lists::{Facts, assert_kept, command_line};
+use super::lists::{Facts, assert_kept, command_line, parse, released, unannounced};
 
 #[test]
 fn subcommands_flags_and_exit_codes_are_kept() {
-    let mut today = command_line(env!("CARGO_BIN_EXE_tercet"));
-    // The default of this flag is the newest level that a build speaks. So a release's list has its own level there, and today's has today's.
-    for command in ["serve", "dev"] {
-        let facts = today.get_mut(&format!("tercet {command} --form-level")).expect("--form-level is kept");
-        assert!(facts.contains(&format!("default={SPOKEN}")), "{command} --form-level: {facts:?}");
-        facts.extend((FIRST..SPOKEN).map(|earlier| format!("default={earlier}")));
+    assert_kept("tercet.txt", &command_line(env!("CARGO_BIN_EXE_tercet")));
+}
+
+#[test]
+fn only_the_top_section_of_the_changelog_announces_a_loss() {
+    let released = parse(
+        "tercet find:\ntercet find --all: value\nmessage tercet.v1.Vote:\nmessage tercet.v1.Vote.term: 1",
+    );
+    let (without_flag, without_message) = (
+        "tercet find:\nmessage tercet.v1.Vote:\nmessage tercet.v1.Vote.term: 1",
+        "tercet find:\ntercet find --all: value",
+    );
+    let changed = format!("{without_flag}\ntercet find --all:");
+    for (today, top, lost) in [
+        (without_flag, "`find --all` is gone", 0),
+        (without_flag, "`tercet find --all` is gone", 0),
+        (without_flag, "`find` is faster, and `read --all` is gone", 1),
+        (without_flag, "nothing\n## 0.1.0\n`find --all` is new", 1),
+        (changed.as_str(), "nothing", 1),
+        (changed.as_str(), "`find --all` takes no value", 0),
+        (without_message, "`Vote` is gone", 0),
+        (without_message, "`Vote.term` is gone", 1),
+    ] {
+        let found = unannounced(&released, &parse(today), &format!("# Changelog\n\n## 0.2.0\n\n{top}\n"));
+        assert_eq!(found.len(), lost, "{top}: {found:?}");
     }
-    assert_kept("tercet.txt", &today);
 }
 
 #[test]
@@ -35,6 +52,29 @@ fn reasons_are_kept() {
 
 #[test]
 fn rpcs_fields_and_enum_values_are_kept() {
+    assert_kept("protocol.txt", &protocol());
+}
+
+/// Some messages are stored in the log and in the index, so no changelog can excuse this.
+#[test]
+fn a_number_keeps_its_meaning_or_is_reserved() {
+    let today = protocol();
+    for (subject, facts) in released("protocol.txt") {
+        // Only fields and enum values have a number, as their first fact.
+        let Some(number) = facts.first().filter(|fact| fact.parse::<i32>().is_ok()) else { continue };
+        let (of_type, _) = subject.rsplit_once('.').expect("a type");
+        match (today.get(&subject), today.get(of_type)) {
+            (Some(now), _) => assert_eq!(now, &facts, "{subject}"),
+            (None, Some(reserved)) => {
+                assert!(reserved.contains(number), "{subject} is gone, so reserve {number}")
+            }
+            (None, None) => {}
+        }
+    }
+}
+
+/// Today's protocol. The facts of a message or an enum are its reserved numbers.
+fn protocol() -> Facts {
     let descriptors = FileDescriptorSet::decode(tercet_proto::FILE_DESCRIPTOR_SET).expect("descriptors");
     let side = |name: &str, is_stream: bool, message: &str| {
         format!("{name}={}{}", if is_stream { "stream:" } else { "" }, message.trim_start_matches('.'))
@@ -52,11 +92,16 @@ fn rpcs_fields_and_enum_values_are_kept() {
             }
         }
     }
-    assert_kept("protocol.txt", &today);
+    today
 }
 
 fn add_types(scope: &str, messages: &[DescriptorProto], enums: &[EnumDescriptorProto], facts: &mut Facts) {
     for one in enums {
+        let reserved = one.reserved_range.iter().flat_map(|range| range.start()..=range.end());
+        facts.insert(
+            format!("enum {scope}.{}", one.name()),
+            reserved.map(|number| number.to_string()).collect(),
+        );
         for value in &one.value {
             facts.insert(
                 format!("enum {scope}.{}.{}", one.name(), value.name()),
@@ -66,7 +111,8 @@ fn add_types(scope: &str, messages: &[DescriptorProto], enums: &[EnumDescriptorP
     }
     for message in messages {
         let name = format!("{scope}.{}", message.name());
-        facts.insert(format!("message {name}"), Vec::new());
+        let reserved = message.reserved_range.iter().flat_map(|range| range.start()..range.end());
+        facts.insert(format!("message {name}"), reserved.map(|number| number.to_string()).collect());
         for field in &message.field {
             facts.insert(format!("message {name}.{}", field.name()), field_facts(message, field));
         }

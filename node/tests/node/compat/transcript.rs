@@ -1,8 +1,7 @@
 //! Today's nodes, started on a release's directories, answer as the release did.
 //!
 //! A transcript has one step a line, as `fixtures/record/transcript.py` writes them. A command is repeated until its exit code and its
-//! fields are the recorded ones, because a cluster needs time to elect and to catch up. Other values are never waited out. The fields that
-//! later releases have added to a step's answer are demanded, too.
+//! fields are the recorded ones, because a cluster needs time to elect and to catch up. Other values are never waited out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,8 +11,8 @@ use std::sync::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, fixtures, names_in, retry};
-use super::lists::{Facts, read_list, releases};
+use super::books::{self, Books};
+use super::cluster::{Cluster, fixtures, json_values, names_in, retry};
 
 /// Clusters mostly wait, so a test runs several at once. More would starve the tests beside it.
 const CLUSTERS_AT_ONCE: usize = 2;
@@ -46,14 +45,41 @@ struct Line {
 #[derive(Deserialize)]
 #[serde(tag = "do", rename_all = "lowercase", deny_unknown_fields)]
 enum Step {
-    Start { nodes: Vec<String> },
-    Pause { nodes: Vec<String> },
-    Kill { nodes: Vec<String> },
-    Metrics { certs: Option<String>, fields: BTreeSet<String> },
-    Same { recorded: String, written: String },
-    Remove { file: String },
-    Listing { folder: String, values: String },
-    Bytes { file: String, values: String },
+    Start {
+        nodes: Vec<String>,
+    },
+    Pause {
+        nodes: Vec<String>,
+    },
+    Kill {
+        nodes: Vec<String>,
+    },
+    /// Sets all directories aside, so that a restore can follow.
+    Lose {},
+    /// For a transcript that does not retry every key itself. The fixture's backup must restore to the same books.
+    Books {
+        #[serde(default)]
+        flags: String,
+    },
+    Metrics {
+        certs: Option<String>,
+        fields: BTreeSet<String>,
+    },
+    Same {
+        recorded: String,
+        written: String,
+    },
+    Remove {
+        file: String,
+    },
+    Listing {
+        folder: String,
+        values: String,
+    },
+    Bytes {
+        file: String,
+        values: String,
+    },
     Run(Run),
 }
 
@@ -77,96 +103,67 @@ struct Run {
     fields: BTreeSet<String>,
     /// The file in the archive with what the release has answered.
     values: Option<String>,
+    /// Fields of `values` that are not compared, because today's program appends other entries before them than the release did.
+    #[serde(default)]
+    except: BTreeSet<String>,
 }
 
-/// The fields and series that later releases answer with, by `RELEASE/FIXTURE LINE`.
-fn added() -> Facts {
-    let mut all = Facts::new();
-    for (step, fields) in releases().iter().skip(1).flat_map(|release| read_list(&release.join("added.txt")))
-    {
-        all.entry(step).or_default().extend(fields);
-    }
-    all
+/// What steps leave for later ones.
+struct Noted {
+    variables: BTreeMap<String, String>,
+    books: Option<Books>,
 }
 
 fn repeat_all(index: Index) {
-    let added = added();
     let queue = Mutex::new(fixtures().into_iter());
     let next = || queue.lock().expect("the queue").next();
     std::thread::scope(|scope| {
         for _ in 0..CLUSTERS_AT_ONCE {
-            scope.spawn(|| std::iter::from_fn(next).for_each(|fixture| repeat(&fixture, index, &added)));
+            scope.spawn(|| std::iter::from_fn(next).for_each(|fixture| repeat(&fixture, index)));
         }
     });
 }
 
-fn repeat(fixture: &Path, index: Index, added: &Facts) {
+fn repeat(fixture: &Path, index: Index) {
     let path = fixture.with_extension("jsonl");
-    let lines = read_transcript(&path, added);
+    let text = fs::read_to_string(&path).expect("a transcript");
+    let lines = text.lines().map(|line| serde_json::from_str(line).expect("a step"));
     let is_done = |(_, line): &(usize, Line)| index == Index::Kept || !line.needs_index;
     let lines: Vec<_> = (1..).zip(lines).filter(is_done).collect();
     if lines.is_empty() {
         return;
     }
     let mut cluster = Cluster::unpack(fixture);
-    let directories: Vec<_> = cluster.topology.nodes.iter().map(|node| cluster.path(&node.name)).collect();
     if index == Index::Removed {
-        directories.iter().for_each(|node| fs::remove_dir_all(node.join("index")).expect("an index"));
+        for node in &cluster.topology.nodes {
+            fs::remove_dir_all(cluster.path(&node.name).join("index")).expect("an index");
+        }
     }
-    let mut variables =
-        cluster.topology.nodes.iter().map(|node| (node.name.clone(), node.client.clone())).collect();
+    let addresses = cluster.topology.nodes.iter().map(|node| (node.name.clone(), node.client.clone()));
+    let mut noted = Noted { variables: addresses.collect(), books: None };
     for (number, Line { step, .. }) in lines {
-        if let Err(why) = perform(&mut cluster, &step, &mut variables).and_then(|()| cluster.check_running())
-        {
+        if let Err(why) = perform(&mut cluster, &step, &mut noted).and_then(|()| cluster.check_running()) {
             panic!("{}:{number}, index {index:?}: {why}\n{}", path.display(), cluster.logs());
         }
     }
-    for node in directories {
-        // `index.other-N` is that of a log which a takeover has given up.
-        let is_discarded = |name: &String| name.starts_with("index.") && !name.starts_with("index.other");
-        let aside = names_in(&node).into_iter().find(is_discarded);
-        assert_eq!(aside, None, "{}: an index was moved aside\n{}", path.display(), cluster.logs());
+    assert_eq!(check_indexes_kept(&cluster), Ok(()), "{}\n{}", path.display(), cluster.logs());
+    if let Some(books) = noted.books.filter(|_| index == Index::Kept && cluster.path("backup").exists()) {
+        drop(cluster);
+        books::assert_restores(fixture, &books);
     }
 }
 
-fn read_transcript(path: &Path, added: &Facts) -> Vec<Line> {
-    let name = |part: Option<&std::ffi::OsStr>| part.expect("a name").to_string_lossy().into_owned();
-    let (release, fixture) = (name(path.parent().and_then(Path::file_name)), name(path.file_stem()));
-    let read = |(number, text): (usize, &str)| {
-        let mut line: Line = serde_json::from_str(text).expect("a step");
-        if let Some(more) = added.get(&format!("{release}/{fixture} {number}")) {
-            let (Step::Metrics { fields, .. } | Step::Run(Run { fields, .. })) = &mut line.step else {
-                panic!("{}:{number} has no answer to add to", path.display())
-            };
-            fields.extend(more.iter().cloned());
-        }
-        line
-    };
-    let mut lines =
-        Vec::from_iter((1..).zip(fs::read_to_string(path).expect("a transcript").lines()).map(read));
-    keep_recorded_seqs(&mut lines);
-    lines
+/// Fails if a node has moved its index aside, and so may have answered from its log alone.
+fn check_indexes_kept(cluster: &Cluster) -> Result<(), String> {
+    // `index.other-N` is that of a log which a takeover has given up.
+    let is_discarded = |name: &String| name.starts_with("index.") && !name.starts_with("index.other");
+    cluster.topology.nodes.iter().try_for_each(|node| {
+        let aside = names_in(&cluster.path(&node.name)).into_iter().find(is_discarded);
+        aside.map_or(Ok(()), |aside| Err(format!("{} has moved its index to {aside}", node.name)))
+    })
 }
 
-/// From level 5 on, an import records its rejections in the journal, so later entries get other seqs than a release has answered. A
-/// transcript with such an import is therefore raised only to level 4. All others are raised to the newest level.
-fn keep_recorded_seqs(lines: &mut [Line]) {
-    let mut runs = Vec::from_iter(lines.iter_mut().filter_map(|line| match &mut line.step {
-        Step::Run(run) => Some(run),
-        _ => None,
-    }));
-    if runs.iter().any(|run| run.line.starts_with("import ") && run.exit == 6) {
-        runs.iter_mut()
-            .filter(|run| run.line.starts_with("level raise"))
-            .for_each(|run| run.line.push_str(" --to 4"));
-    }
-}
-
-fn perform(
-    cluster: &mut Cluster,
-    step: &Step,
-    variables: &mut BTreeMap<String, String>,
-) -> Result<(), String> {
+fn perform(cluster: &mut Cluster, step: &Step, noted: &mut Noted) -> Result<(), String> {
     match step {
         Step::Start { nodes } => cluster.start(nodes),
         Step::Pause { nodes } => {
@@ -175,6 +172,11 @@ fn perform(
         }
         Step::Kill { nodes } => {
             nodes.iter().for_each(|node| cluster.kill(node));
+            Ok(())
+        }
+        Step::Lose {} => check_indexes_kept(cluster).map(|()| cluster.lose()),
+        Step::Books { flags } => {
+            noted.books = Some(books::read_and_retry(cluster, flags)?);
             Ok(())
         }
         Step::Metrics { certs, fields } => {
@@ -204,12 +206,12 @@ fn perform(
         Step::Run(run) => {
             let fill =
                 |line: String, (name, value): (&String, &String)| line.replace(&format!("{{{name}}}"), value);
-            let line = variables.iter().fold(run.line.clone(), fill);
+            let line = noted.variables.iter().fold(run.line.clone(), fill);
             let mut check = || check_run(cluster, run, &line).map_err(|why| format!("tercet {line}: {why}"));
             // A listing does not wait for the remote site, so the head of a `geo` journal follows a moment after an election.
             let output = if line.starts_with("journal list") { retry(check) } else { check() }?;
             if let Some(name) = &run.variable {
-                variables.insert(name.clone(), output[0][name].as_str().expect("a text").into());
+                noted.variables.insert(name.clone(), output[0][name].as_str().expect("a text").into());
             }
             Ok(())
         }
@@ -237,12 +239,11 @@ fn check_run(cluster: &mut Cluster, run: &Run, line: &str) -> Result<Value, Stri
             return Ok(Ok(Value::Null));
         }
         let text = run.report.as_ref().map_or(ended.stdout, |name| cluster.read(name));
-        let lines: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
-        let lines = lines.map_err(|error| format!("{error}: {text}"))?;
+        let lines = json_values(&text)?;
         check_fields(&run.fields, &fields(&lines)).map(|()| Ok(lines.into()))
     })??;
     if let Some(name) = &run.values {
-        check_values(&recorded(cluster, name), &output, "")?;
+        check_values(&without(recorded(cluster, name), &run.except), &output, "")?;
     }
     Ok(output)
 }
@@ -250,6 +251,17 @@ fn check_run(cluster: &mut Cluster, run: &Run, line: &str) -> Result<Value, Stri
 /// What the release has answered or left behind, from a file of its archive.
 fn recorded(cluster: &Cluster, name: &str) -> Value {
     serde_json::from_str(&cluster.read(name)).expect("recorded values")
+}
+
+fn without(value: Value, fields: &BTreeSet<String>) -> Value {
+    match value {
+        Value::Array(elements) => elements.into_iter().map(|element| without(element, fields)).collect(),
+        Value::Object(object) => {
+            let kept = object.into_iter().filter(|(key, _)| !fields.contains(key));
+            kept.map(|(key, inner)| (key, without(inner, fields))).collect()
+        }
+        other => other,
+    }
 }
 
 fn check_same(what: &str, recorded: &Value, today: &Value) -> Result<(), String> {
