@@ -100,7 +100,6 @@ mutants! {
     LinksIgnored "links-ignored": "a forecast assumes that the remaining voters reach each other",
     WatermarkUnrecorded "watermark-unrecorded": "an idle leader does not record which entries have reached every site",
     FiltersMismatched "filters-mismatched": "an append to a missing journal shifts the filters' answers for the keys behind it",
-    LevelSkippedInBundle "level-skipped-in-bundle": "a request with net limits skips the check of the level behind a plain one",
     RecordsTrusted "records-trusted": "a writer may append the records of a settlement, and they are not judged",
     ProgramsUnseen "programs-unseen": "import does not recognise a payment that a program has booked",
     ReferencesUnclaimed "references-unclaimed": "a journal with unique references books a program's payment after the same one from a file",

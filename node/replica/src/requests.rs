@@ -6,7 +6,6 @@
 //! |---|---|
 //! | `route` | finds the node that can answer: this one, or the leader |
 //! | `forward` | passes a request on over gRPC |
-//! | `level` | requests that need a higher level than the first |
 //! | `append` | appends entries, creates journals |
 //! | `stream` | keeps the order of a stream's appends |
 //! | `turn` | how long a large append keeps its turn |
@@ -33,7 +32,6 @@ pub mod days;
 pub mod entries;
 pub mod find;
 pub mod forward;
-mod level;
 pub mod many;
 mod page;
 #[doc(hidden)]

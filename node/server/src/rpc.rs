@@ -5,7 +5,7 @@
 
 pub mod admin;
 mod answers;
-pub mod append;
+mod append;
 mod append_many;
 mod append_stream;
 mod approve;
@@ -25,7 +25,6 @@ pub mod ledger;
 mod named;
 mod patient;
 pub mod peer;
-pub mod read;
 mod record;
 mod reflection;
 mod refusals;
@@ -50,14 +49,9 @@ use self::bodies::Visitor;
 pub(crate) use self::health::is_serving;
 use crate::node::Node;
 use crate::raft::group::Group;
-use crate::requests;
 use crate::requests::asker::Asker;
-use crate::requests::forward::AUTHOR;
-pub use crate::requests::forward::HOPS;
-
-// Their paths in commit 0160162.
-pub use crate::requests::{Caller, route};
-pub use tercet_proto::client::{LEADER_ID_METADATA as LEADER_ID, LEADER_METADATA as LEADER};
+use crate::requests::forward::{AUTHOR, HOPS};
+use crate::requests::{self, Caller};
 
 fn number_in(metadata: &MetadataMap, key: &str) -> Option<u64> {
     metadata.get(key).and_then(|value| value.to_str().ok()?.parse().ok())

@@ -24,7 +24,7 @@ const OPERATOR_BYTES_MAX: usize = 1_000;
 /// All histories, by a linearizable read.
 ///
 /// # Errors
-/// NO_LEADER, RECOVERING, or LEVEL_REFUSED below level 4.
+/// NO_LEADER, or RECOVERING until the epoch has begun and the ledger is at a level that records ends.
 pub async fn histories(replica: &Replica) -> Result<Vec<v1::AbandonedHistory>, Refusal> {
     let zero = replica.group_zero()?;
     if !zero.is_opened() {
@@ -34,7 +34,7 @@ pub async fn histories(replica: &Replica) -> Result<Vec<v1::AbandonedHistory>, R
         NoReadPoint::NotLeader(_) => Refusal::new(Reason::NoLeader, "", "leadership has just moved"),
         NoReadPoint::Refused(refusal) => refusal,
     })?;
-    replica.ensure_level(level::RECOVERY, "")?;
+    replica.ensure_level(level::RECORDED_ENDS, "")?;
     Ok(zero.state().ledger().abandoned().cloned().collect())
 }
 
@@ -90,7 +90,6 @@ pub async fn record_end(
     request: v1::RecordEndRequest,
 ) -> Result<v1::AbandonedHistory, Refusal> {
     histories(node).await?;
-    node.ensure_level(level::RECORDED_ENDS, "")?;
     let owner = ends::record(node, &request.end.unwrap_or_default()).await?;
     let zero = node.group_zero()?;
     let history = owner.and_then(|owner| zero.state().ledger().abandoned().nth(owner).cloned());
@@ -130,11 +129,6 @@ pub async fn record_salvage(
     if recovery.histories.last().is_some_and(|newest| newest.id != request.newest_id) {
         let why = "there has been another takeover or restore since the salvage began: run it again";
         return Err(Refusal::new(Reason::TakeoverRefused, "newest_id", why));
-    }
-    if recovery.level < level::RECORDED_ENDS.into() {
-        // Older nodes would store the report without these fields.
-        report.evidence = None;
-        report.left.iter_mut().for_each(|left| (left.from_us, left.through_us) = (0, 0));
     }
     let history = recovery.histories.iter().find(|history| history.id == request.id);
     if let Some((evidence, history)) = report.evidence.as_mut().zip(history).filter(|_| !by.is_empty()) {

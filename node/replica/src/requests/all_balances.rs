@@ -14,7 +14,6 @@ use super::route::REQUEST_TIMEOUT;
 use super::steps::Steps;
 use super::{Forward, refuse};
 use crate::ledger::AvailablePage;
-use crate::level;
 use crate::replica::Replica;
 
 /// The balances that one message looks at.
@@ -37,9 +36,6 @@ pub async fn stream_balances<W: Forward>(
     request: &v1::StreamBalancesRequest,
 ) -> Result<Steps<v1::GetBalancesResponse>, W::Refused> {
     let group = caught_up(replica, way, &asker, (&request.journal, request.consistency)).await?;
-    // Not RECOVERING: the caller need not wait for a new cluster's raise, because GetBalances serves meanwhile.
-    let below_level = |refusal| refuse(Refusal { reason: Reason::LevelRefused, ..refusal });
-    replica.ensure_level(level::SETTLEMENT, "").map_err(below_level)?;
     let (of_group, name, point) = (group.clone(), request.journal.clone(), group.visible());
     let begin = move || {
         let ledger = of_group.state().ledger();

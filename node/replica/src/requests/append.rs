@@ -5,9 +5,11 @@
 pub(super) mod bundle;
 mod clearing;
 mod create;
+mod dispatch;
 mod doubts;
 mod fate;
 mod held_returns;
+mod legacy;
 mod receipts;
 mod review;
 mod seal;
@@ -17,7 +19,6 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 
-use tercet_ledger::doubts::Ending;
 use tercet_proto::canonical::{Refused, hidden_accounts};
 use tercet_proto::limits::{
     MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
@@ -31,9 +32,9 @@ use tokio::sync::Semaphore;
 
 pub use self::bundle::append_bundle;
 pub use self::create::create_journal;
+use self::dispatch::takes_checked_path;
 use self::receipts::receipts;
 pub use self::system::append_to_system;
-use super::level::{CORRECTIONS, LEVEL_TWO_KINDS, NET_LIMITS, OWN_TIMEOUTS, PRODUCTION, at_level};
 use super::reader::{journal_not_found, look_up_in_turn};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
@@ -74,8 +75,6 @@ pub(super) struct Admitted {
     pub(super) request: v1::AppendRequest,
     /// Whether a bundle without an answer may have booked it.
     pub(super) is_attempted: bool,
-    /// Whether a hold states its own time-out, and this node has not heard of the level for that. Later such holds travel in bundles.
-    awaits_level: bool,
     prepared: Arc<PreparedCommand>,
     bytes: usize,
     _permit: Permit,
@@ -92,7 +91,7 @@ impl Admitted {
             super::permission::ensure_within_role(replica, caller.author(), &request)?;
         }
         let prepared =
-            PreparedCommand::append_covering(&request, caller.author(), &clearing::covers(replica, &request))
+            PreparedCommand::append_covering(&request, caller.author(), &clearing::covers(&request))
                 .or_else(|refusal| prepare_for_known_accounts(replica, &request, caller.author(), refusal));
         let prepared = Arc::new(prepared?);
         let zones = replica.topology.zones.iter().map(|zone| zone.name.as_str());
@@ -100,10 +99,7 @@ impl Admitted {
         doubts::ensure_waivers_have_reasons(&request)?;
         let bytes = bytes_in_work(&request, &prepared);
         let _permit = replica.admission.admit(bytes)?;
-        let awaits_level =
-            request.entries.iter().any(|entry| matches!(entry.body, Some(v1::entry::Body::Hold(_))))
-                && replica.ensure_level(OWN_TIMEOUTS.0, "").is_err();
-        Ok(Self { request, is_attempted: false, awaits_level, prepared, bytes, _permit, geo_share: None })
+        Ok(Self { request, is_attempted: false, prepared, bytes, _permit, geo_share: None })
     }
 
     pub(super) fn len_bytes(&self) -> usize {
@@ -137,41 +133,12 @@ impl Admitted {
         let local = || append_here(replica, &group, request, prepared.clone());
         let effect = Effect::Writes(prepared.len_bytes());
         let forward = |to| way.append(to, caller, request, effect);
-        let Some(needed) = self.needed_level() else {
+        if !takes_checked_path(request) {
             return route(replica, &group, caller.hops, effect, local, forward).await;
-        };
+        }
+        let checked = || append_checked(replica, &group, caller.author(), self);
         // Boxed, so that the futures of other requests do not carry its size.
-        Box::pin(async {
-            let zero = replica.group_zero().map_err(refuse)?;
-            if let Some(answer) = at_level(replica, &zero, caller.hops, needed, forward).await? {
-                return Ok(answer);
-            }
-            let checked = || append_checked(replica, &group, caller.author(), self);
-            route(replica, &group, caller.hops, effect, checked, forward).await
-        })
-        .await
-    }
-
-    /// None: the first, and the leader has nothing special to check. A request with a kind of level 2 has no entries of other kinds.
-    fn needed_level(&self) -> Option<(u16, &'static str)> {
-        let first = self.request.entries.first()?;
-        if matches!(&first.body, Some(v1::entry::Body::Amendment(amendment)) if amendment.production) {
-            return Some(PRODUCTION);
-        }
-        if self.awaits_level || clearing::permits_own_timeouts(&self.request) {
-            return Some(OWN_TIMEOUTS);
-        }
-        if let Some(field) = clearing::field_of_level_four(&self.request) {
-            return Some((crate::level::CLEARING_RULES, field));
-        }
-        if self.request.net_limits {
-            return Some(NET_LIMITS);
-        }
-        if !first.kind().needs_level_two() {
-            return Ending::by_entry(first).map(|_| (crate::level::FIRST, ""));
-        }
-        let corrects = |entry: &v1::Entry| matches!(&entry.body, Some(v1::entry::Body::Settlement(body)) if body.stage().is_correction());
-        Some(if self.request.entries.iter().any(corrects) { CORRECTIONS } else { LEVEL_TWO_KINDS })
+        Box::pin(route(replica, &group, caller.hops, effect, checked, forward)).await
     }
 }
 
@@ -188,7 +155,7 @@ async fn append_checked(
         review.check_mixed_steps().map_err(NoReadPoint::Refused)?;
         seal::check(replica, group, request).await?;
         doubts::check(replica, group, request).await?;
-        clearing::with_payment_rules(replica, request, &admitted.prepared).map_err(NoReadPoint::Refused)
+        clearing::with_payment_rules(request, &admitted.prepared).map_err(NoReadPoint::Refused)
     };
     match checked.await {
         Ok(prepared) => {

@@ -222,7 +222,6 @@ pub async fn list_sessions<W: Forward>(
     const LOOKED_AT: u32 = 64;
     /// A page ends with the session that brings the positions which were read to this number.
     const POSITIONS_LOOKED_AT: usize = 20_000;
-    replica.ensure_level(crate::level::CLEARING_RULES, "").map_err(refuse)?;
     let after: u32 = match request.page_token.as_str() {
         "" => 0,
         token => token.parse().map_err(|_| {

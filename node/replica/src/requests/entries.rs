@@ -32,7 +32,7 @@ use crate::replica::Replica;
 const TAIL_ISOLATED: Duration = Duration::from_secs(5);
 /// How long a safe read waits for the journal's head to reach every site.
 const SITES_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long it then waits for the log to record that. An idle leader of version 0.3.0, or one with a full disk, never does.
+/// How long it then waits for the log to record that. A leader with a full disk never does.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A message of entries, with its reserved memory.
@@ -331,7 +331,7 @@ pub(super) async fn caught_up<W: Forward>(
     Ok(group)
 }
 
-/// A journal for a read of its business dates, which needs level 2.
+/// A journal for a read of its business dates.
 pub(super) async fn open_source<W: Forward>(
     replica: &Replica,
     way: &W,
@@ -339,7 +339,6 @@ pub(super) async fn open_source<W: Forward>(
     (journal, wanted): (&str, i32),
 ) -> Result<Source, W::Refused> {
     let group = caught_up(replica, way, asker, (journal, wanted)).await?;
-    replica.ensure_level(crate::level::SETTLEMENT, "").map_err(refuse)?;
     Source::here(replica, asker, group, journal).await.map_err(refuse)
 }
 
@@ -429,7 +428,6 @@ pub async fn read<W: Forward>(
     let after = (from, &request.after_chain_hash);
     ensure_follows(&group, &asker, &request.journal, after, head_here).await.map_err(refuse)?;
     let head = if Bound::of(class) == Bound::Safe {
-        replica.ensure_level(crate::level::SAFE_TAIL, "durability_class").map_err(refuse)?;
         safe_read_head(&group, &asker, request, head).await.map_err(refuse)?
     } else {
         head
@@ -461,7 +459,6 @@ pub async fn tail<W: Forward>(
         ensure_follows(&group, &asker, &request.journal, after, (head, false)).await.map_err(refuse)?;
     }
     let head = if Bound::of(class) == Bound::Safe {
-        replica.ensure_level(crate::level::SAFE_TAIL, "durability_class").map_err(refuse)?;
         if request.from_seq == 0 {
             // A node that is catching up would begin far in the past.
             wait_for_seq(&group, &asker, &request.journal, head).await.map_err(refuse)?;

@@ -127,10 +127,10 @@ async fn append_in_order<W: ForwardBundle>(
     mut requests: Vec<Admitted>,
 ) -> Vec<StreamAnswer> {
     let deadline = Instant::now() + Effect::Writes(requests.iter().map(Admitted::len_bytes).sum()).patience();
-    let (mut answers, mut most, mut unbundled_term) = (Vec::with_capacity(requests.len()), usize::MAX, 0);
+    let (mut answers, mut most) = (Vec::with_capacity(requests.len()), usize::MAX);
     let refusal = loop {
         let count = bundle_len(&requests).min(most);
-        let front = append_front(replica, way, caller, &mut requests[..count], &mut unbundled_term).await;
+        let front = append_front(replica, way, caller, &mut requests[..count]).await;
         requests.drain(..front.len());
         most = BUNDLE_AFTER_CUT.max(2 * front.len());
         let has_unknown = front.iter().any(is_unknown);

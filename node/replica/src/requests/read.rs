@@ -279,7 +279,6 @@ pub async fn get_range<W: Forward>(
     if since_us.zip(until_us).is_some_and(|(since, until)| until < since) {
         return Err(refuse(Refusal::new(Reason::RangeInvalid, "until_us", "the span ends before it begins")));
     }
-    replica.ensure_level(crate::level::TIME_RANGES, "").map_err(refuse)?;
     let group = group_of_journal(replica, way, asker.caller.hops, &journal).await?;
     let shown = group.clone();
     let show = move |point: Watermarks| -> Result<v1::GetRangeResponse, Refusal> {

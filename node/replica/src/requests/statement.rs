@@ -64,9 +64,6 @@ pub async fn get_statement<W: Forward>(
     request: &v1::GetStatementRequest,
 ) -> Result<Steps<v1::GetStatementResponse>, W::Refused> {
     let source = open_source(replica, way, &asker, (&request.journal, request.consistency)).await?;
-    if request.page_size > 0 || !request.page_token.is_empty() {
-        replica.ensure_level(crate::level::SEARCH_INDEX, "page_size").map_err(refuse)?;
-    }
     let mut statement = begin(replica, &asker, source, request).await.map_err(refuse)?;
     Ok(Steps::new(asker, move || statement.step()))
 }

@@ -45,8 +45,6 @@ struct Queue {
     /// The sender is gone once the request has been told to drive.
     waiting: VecDeque<(Admitted, Option<oneshot::Sender<Turn>>)>,
     unsettled: Unsettled,
-    /// The last term whose leader knows no bundles.
-    unbundled_term: u64,
     /// Twice what the last bundle has achieved, so that a leader that takes few requests is not sent all the others again and again.
     bundle_max: Option<usize>,
 }
@@ -151,14 +149,13 @@ impl StreamOrder {
     async fn drive<W: ForwardBundle>(&self, replica: &Replica, way: &W, number: usize) -> StreamAnswer {
         // The answers before have made room. What the stream reads into it should go with this bundle, and not wait for the next.
         tokio::task::yield_now().await;
-        let ((mut requests, wakes), mut unbundled_term): ((Vec<_>, Vec<_>), _) = {
+        let (mut requests, wakes): (Vec<_>, Vec<_>) = {
             let queue = &mut self.queues()[number];
             let count = queue.bundle_len();
-            (queue.waiting.drain(..count).unzip(), queue.unbundled_term)
+            queue.waiting.drain(..count).unzip()
         };
-        let answers = append_front(replica, way, &self.caller, &mut requests, &mut unbundled_term).await;
+        let answers = append_front(replica, way, &self.caller, &mut requests).await;
         let queue = &mut self.queues()[number];
-        queue.unbundled_term = unbundled_term;
         let was_cut = answers.len() < requests.len() || queue.bundle_max == Some(requests.len());
         queue.bundle_max = was_cut.then_some(2 * answers.len());
         let (mut taken, mut own) = (requests.into_iter().zip(wakes), None);
@@ -216,7 +213,7 @@ fn queue_of(queues: &mut Vec<Queue>, journal: &str) -> Option<usize> {
         queues.push(Queue::default());
     }
     journal.clone_into(&mut queues[number].journal);
-    (queues[number].unbundled_term, queues[number].bundle_max) = (0, None);
+    queues[number].bundle_max = None;
     Some(number)
 }
 

@@ -21,7 +21,7 @@ use super::asker::Asker;
 use super::*;
 use crate::clock::now_us;
 use crate::epoch::{Keeper, State};
-use crate::ledger::{Command, PreparedCommand, ProposalView, Registered};
+use crate::ledger::{Command, PreparedCommand, ProposalView};
 use crate::placement::Class;
 use crate::proof::{Proof, ProofSink};
 use crate::raft::group::Group;
@@ -401,33 +401,6 @@ async fn what_was_forwarded_to_a_leader_that_is_deposed_may_have_been_carried_ou
     let (told, ()) = tokio::join!(bed.append(v1::DurabilityClass::City), deposed);
     assert_eq!(told.expect_err("it was refused").reason, Reason::OutcomeUnknown);
     assert_eq!(*bed.forwards.0.borrow(), 3, "the second one has refused it");
-}
-
-/// A follower may not have heard of a raise yet, so the leader decides. But a leader of an older version would drop what it does not know
-/// of the request, so the follower refuses until it knows that every voter speaks the level.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_leaves_the_level_to_the_leader_if_all_voters_speak_it() {
-    let (needed, _) = level::PLAIN_NAMES;
-    for (remote_speaks, expected) in [
-        (None, Err(Reason::LevelRefused)),
-        (Some(needed - 1), Err(Reason::LevelRefused)),
-        (Some(needed), Ok(Some(2))),
-    ] {
-        let bed = Bed::leading(PATIENCE).await;
-        bed.replica.stop_expecting_raise();
-        let city = (1..REMOTE).map(|id| (id, needed));
-        for (node_id, level) in city.chain(remote_speaks.map(|level| (REMOTE, level))) {
-            let registered = Registered { incarnation: node_id, start: 0, nonce: 0, level };
-            let register = PreparedCommand::new(&Command::RegisterNode { node_id, registered });
-            bed.group.propose(Arc::new(register.expect("a command"))).await;
-        }
-        bed.hears_leader(2, bed.group.term() + 1).await;
-        bed.group.leadership().wait_for(|now| !now.leads).await.expect("it is deposed");
-        let forward = |to| ready(Ok(to));
-        let told: Result<_, Refusal> =
-            level::at_level(&bed.replica, &bed.group, 0, level::PLAIN_NAMES, forward).await;
-        assert_eq!(told.map_err(|refusal| refusal.reason), expected, "{remote_speaks:?}");
-    }
 }
 
 /// Regression: an append of class `geo` was in the log and waited for the remote site when its client gave up. The site was lost, and the

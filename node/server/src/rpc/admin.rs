@@ -104,10 +104,6 @@ impl AdminService {
         &self,
         _: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
-        // A node whose group 0 does not run still knows the level, and its events say why it does not.
-        if self.node.topology.level() < crate::level::SETTLEMENT {
-            self.node.ensure_level(crate::level::SETTLEMENT, "").map_err(refuse)?;
-        }
         Ok(Response::new(self.node.events.list()))
     }
 
@@ -365,9 +361,6 @@ impl AdminService {
         request: Request<v1::ListUnitsRequest>,
     ) -> Result<Response<v1::ListUnitsResponse>, Status> {
         let request = request.into_inner();
-        if !self.node.archives() {
-            self.node.ensure_level(crate::level::SETTLEMENT, "group").map_err(refuse)?;
-        }
         // A group that does not run has units, too.
         if request.group >= self.node.groups.count() {
             self.node.group(request.group).map_err(refuse)?;
@@ -383,8 +376,6 @@ impl AdminService {
         let request = request.into_inner();
         let group = self.node.group(request.group).map_err(refuse)?;
         if !group.is_leader() {
-            // A leader of an older version would not know the call.
-            self.node.ensure_level(crate::level::SETTLEMENT, "group").map_err(refuse)?;
             let send =
                 |mut leader: AdminClient<Channel>, request| async move { leader.cut_archive(request).await };
             return self.at_leader(&group, caller, request, send).await;

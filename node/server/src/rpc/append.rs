@@ -14,9 +14,6 @@ use crate::requests::size::receipts_bytes;
 use crate::requests::stream::{StreamOrder, Ticket};
 use crate::requests::{self, Caller, StreamAnswer};
 
-// Their paths in commit 0160162.
-pub use crate::requests::append::{append, create_journal, group_of_journal};
-
 /// Up to this many entries, the receipts are counted when they are sent. For more, memory is reserved in advance.
 const RECEIPTS_LOOSE: usize = 64;
 

@@ -20,7 +20,6 @@ use super::append_stream::message;
 use super::bulk::Place;
 use super::named::broken_stream;
 use crate::doors::{Connection, Held};
-use crate::level;
 use crate::metrics::CountedAppend;
 use crate::node::Node;
 use crate::requests::many::Many;
@@ -77,7 +76,8 @@ pub(super) async fn append(
     (requests, turn): (Vec<Bytes>, Option<Place>),
     allow: impl Fn(&v1::AppendRequest) -> Result<(), Refusal>,
 ) -> Result<Appended, Refusal> {
-    node.replica.ensure_level(level::SETTLEMENT, "")?;
+    // A node whose group 0 does not run refuses the whole call.
+    node.group_zero()?;
     ensure_count(requests.len())?;
     let (connection, is_first_node) = (sender.connection.as_ref(), sender.caller.hops == 0);
     let mut many = Many::new(&node.replica, &sender.caller, requests.len());

@@ -22,7 +22,7 @@ pub(super) use self::attempt::{Attempt, Turn, keep_answer};
 use super::record::{PAYLOAD_BYTES_MAX, append, entry};
 use super::refuse;
 use crate::access::Table;
-use crate::approval::{Asked, Call, EVERY_GROUP_LEVEL, Here};
+use crate::approval::{Asked, Call, Here};
 use crate::clock::now_us;
 use crate::data_dir::{hex, unhex};
 use crate::epoch::{Record, Standing};
@@ -155,7 +155,6 @@ pub(super) async fn ensure(
     ensure_requester(&asked, author.map(|author| &**author)).map_err(refuse)?;
     let at = match call.in_every_group().and_then(|general| position(&asked, &general).ok()) {
         Some(at) => {
-            node.ensure_level(EVERY_GROUP_LEVEL, "approval").map_err(refuse)?;
             // Each group has its own single use. Protobuf JSON omits group 0.
             format!("{at}.{}", call.request["group"].as_u64().unwrap_or(0))
         }

@@ -24,7 +24,6 @@ use crate::backup_age::{request_of, url_of};
 use crate::clock::now_us;
 use crate::epoch::{Epoch, Standing};
 use crate::ledger::{CommandView, ProposalView};
-use crate::level;
 use crate::node::Node;
 use crate::raft::codec::TAG_PROPOSAL;
 use crate::raft::group::Group;
@@ -49,12 +48,11 @@ fn history(node: &Node, from_peers: bool) -> Result<([u8; 16], Epoch), Refusal> 
         return Err(Refusal::new(Reason::PermissionDenied, "", "a backup calls the client address"));
     }
     let state = node.identity.epoch();
+    // If this node is no member, the groups know the reason.
+    node.group_zero()?;
     if state.standing != Standing::Member {
-        // The groups know the reason.
-        node.group_zero()?;
         return Err(recovering(format!("this node is {}", state.standing.as_str())));
     }
-    node.ensure_level(level::SETTLEMENT, "")?;
     let cluster = node.epochs.keeper.cluster_id();
     Ok((cluster.ok_or_else(|| recovering("this node does not know its cluster yet"))?, state.epoch))
 }
@@ -111,7 +109,6 @@ pub(super) async fn read_checkpoint(
     request: &v1::ReadCheckpointRequest,
 ) -> Result<Response<v1::ReadCheckpointResponse>, Refusal> {
     let (cluster_id, epoch) = history(node, from_peers)?;
-    node.ensure_level(level::CHECKPOINTS, "")?;
     let group = node.group(request.group)?;
     ensure_source(node, &group)?;
     let is_large = matches!(request.step(), Step::Make | Step::Read);

@@ -18,7 +18,6 @@ use super::bulk::{self, Place, Sieved};
 use super::in_work::Answered;
 use super::{answer, append_many, append_stream, asker_of, attempts, caller_of, entries, guard, refuse};
 use crate::access::Act;
-use crate::controller::level::wait_for_first_raise;
 use crate::doors::{Connection, Held};
 use crate::node::Node;
 use crate::raft::group::Group;
@@ -133,10 +132,6 @@ impl LedgerService {
         let request = request.into_inner();
         let journal = request.name.clone();
         let created = create_journal(&self.node, &*self.node.peers, caller, request).await;
-        if created.is_ok() && !self.from_peers {
-            // Callers decide by the cluster's level what they can do in the journal, and would take a new cluster for an old one.
-            wait_for_first_raise(&self.node).await;
-        }
         self.answer(&journal, created)
     }
 

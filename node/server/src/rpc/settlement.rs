@@ -24,7 +24,6 @@ use tonic::Status;
 pub(crate) use self::assessor::with_assessor;
 use crate::controller::access;
 use crate::doors::Held;
-use crate::level::CLEARING_RULES;
 use crate::node::Node;
 use crate::requests::answer::answer;
 use crate::requests::asker::Asker;
@@ -39,7 +38,6 @@ pub(super) async fn plan(
     asker: Asker,
     request: &v1::PlanSettlementRequest,
 ) -> Result<(v1::SettlementPlan, Option<Held>), Refusal> {
-    node.ensure_level(CLEARING_RULES, "")?;
     let planning = {
         let (node, asker, request) = (node.clone(), asker.clone(), request.clone());
         async move {

@@ -5,7 +5,7 @@
 //!
 //! Invariants: a bundle is written once at most, and only in the term that it names, so it is over when an entry of a later term is
 //! applied; a bundle without an answer is never simply sent again, because a request that it has refused could be booked behind one that it
-//! has booked; a leader that knows no bundles reads one as an empty request, and refuses it.
+//! has booked.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,12 +16,11 @@ use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::append_stream_response::Result as Ended;
-use tercet_storage::mutants::Mutant;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     Admitted, ensure_allowed, explain_refusal, group_of_journal, held_returns, into_answer, links_of,
-    while_reachable, witnesses,
+    takes_checked_path, while_reachable, witnesses,
 };
 use crate::ledger::{HeldReturn, LedgerError, PreparedCommand};
 use crate::placement::Class;
@@ -38,19 +37,18 @@ const LAST_ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Appends the first of `requests`, and as many of those behind it as can go with it. Returns their answers; the others are still to be
-/// appended. `unbundled_term` is the last term whose leader knows no bundles.
+/// appended.
 pub(in crate::requests) async fn append_front<W: ForwardBundle>(
     replica: &Replica,
     way: &W,
     caller: &Caller,
     requests: &mut [Admitted],
-    unbundled_term: &mut u64,
 ) -> Vec<StreamAnswer> {
     if let [first, _, ..] = requests
         && !first.is_attempted
     {
         let answers = match group_of_journal(replica, way, caller.hops, &first.request.journal).await {
-            Ok(group) => append_together(replica, way, caller, &group, requests, unbundled_term).await,
+            Ok(group) => append_together(replica, way, caller, &group, requests).await,
             Err(refused) => vec![Err(W::message(refused))],
         };
         if !answers.is_empty() {
@@ -73,25 +71,18 @@ async fn append_together<W: ForwardBundle>(
     caller: &Caller,
     group: &Arc<Group>,
     requests: &mut [Admitted],
-    unbundled_term: &mut u64,
 ) -> Vec<StreamAnswer> {
-    // An older leader would book such a hold without its time-out. Alone, it is refused for the level.
-    let understood = requests.iter().take_while(|one| !one.awaits_level).count();
-    let count = take_geo_shares(replica, group, &mut requests[..understood]);
+    let count = take_geo_shares(replica, group, requests);
     let requests = &mut requests[..count];
     let Leadership { term, leader, .. } = *group.leadership().borrow();
     let leader = leader.filter(|leader| group.leader() == Some(*leader));
-    let Some(leader) = leader.filter(|_| count > 1 && term != *unbundled_term) else { return Vec::new() };
+    let Some(leader) = leader.filter(|_| count > 1) else { return Vec::new() };
     let (deadline, epoch) = (Instant::now() + effect_of(requests).patience(), group.epoch());
     let said = if leader == replica.id() {
         propose(replica, group, term, requests).await
     } else {
         let said = timeout_at(deadline, forward(way, caller, group, (leader, term), requests)).await;
-        let said = said.unwrap_or_else(|_| Some(undecided(count, "the leader has not answered in time")));
-        said.unwrap_or_else(|| {
-            *unbundled_term = term;
-            v1::PeerBundleAnswer::default()
-        })
+        said.unwrap_or_else(|_| undecided(count, "the leader has not answered in time"))
     };
     let mut answers: Vec<StreamAnswer> = said.answers.into_iter().take(count).map(from_wire).collect();
     let end = count.min(answers.len().saturating_add(said.undecided as usize));
@@ -133,14 +124,14 @@ fn from_wire(answer: v1::AppendStreamResponse) -> StreamAnswer {
     }
 }
 
-/// Sends a bundle to the leader of a term. None: that node knows no bundles.
+/// Sends a bundle to the leader of a term.
 async fn forward<W: ForwardBundle>(
     way: &W,
     caller: &Caller,
     group: &Group,
     (leader, term): (u64, u64),
     requests: &[Admitted],
-) -> Option<v1::PeerBundleAnswer> {
+) -> v1::PeerBundleAnswer {
     let bundle = v1::PeerBundle { term, requests: requests.iter().map(|one| one.request.clone()).collect() };
     let deposed = async {
         group.led_by_another(leader).await;
@@ -149,17 +140,16 @@ async fn forward<W: ForwardBundle>(
     let said = tokio::select! {
         biased;
         said = way.append_bundle(leader, caller, bundle, effect_of(requests)) => said,
-        () = deposed => return Some(undecided(requests.len(), "leadership has moved")),
+        () = deposed => return undecided(requests.len(), "leadership has moved"),
     };
-    Some(match said {
+    match said {
         Ok(said) => said,
-        Err(Unanswered::Refused(refusal)) if refusal.reason.is_malformed() => return None,
         Err(Unanswered::Refused(refusal)) if refusal.reason.outcome() == Outcome::Definite => {
             v1::PeerBundleAnswer::default()
         }
         Err(Unanswered::Lost { never_sent: true, .. }) => v1::PeerBundleAnswer::default(),
         Err(unanswered) => undecided(requests.len(), format!("the leader does not answer: {unanswered}")),
-    })
+    }
 }
 
 /// Appends a bundle that another node has forwarded. It is never passed on: its term is this node's or over.
@@ -242,13 +232,12 @@ async fn propose(
 
 /// Whether the leader's checks say nothing about this request in particular. They are made once for consecutive ones of this kind.
 fn is_plain(group: &Group, one: &Admitted) -> bool {
-    (one.needed_level().is_none() || one.request.net_limits && Mutant::LevelSkippedInBundle.is_planted())
-        && group.class_of(&one.prepared) == Class::City
+    !takes_checked_path(&one.request) && group.class_of(&one.prepared) == Class::City
 }
 
 /// Whether a request passes the leader's checks, and needs no further ones.
 async fn may_join(group: &Arc<Group>, one: &Admitted) -> bool {
-    one.needed_level().is_none() && ensure_allowed(group, &one.prepared).await.is_ok()
+    !takes_checked_path(&one.request) && ensure_allowed(group, &one.prepared).await.is_ok()
 }
 
 /// The entries that the links of a bundle name. They are read together, because the holds of many POSTs lie in the same proposals.

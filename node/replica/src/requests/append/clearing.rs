@@ -1,80 +1,55 @@
-//! The leader's part in the clearing rules of levels 4 and 5, which applying cannot do itself.
+//! The leader's part in the clearing rules, which applying cannot do itself.
 //!
-//! Invariant: from level 4 on, no cover is proposed without the condition that its session is not FINAL.
+//! Invariant: no cover is proposed without the condition that its session is not FINAL.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tercet_ledger::level::{CLEARING_RULES, PAYMENT_RULES};
 use tercet_ledger::records::step_subject;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::{Body, Kind};
 
 use crate::ledger::PreparedCommand;
 use crate::raft::group::Group;
-use crate::replica::Replica;
 use crate::requests::reader::look_up_in_turn;
 
 /// The metadata that names the key of the entry that has a reference already.
 const DUPLICATE_OF: &str = "duplicate_of";
-
-/// The field for which a request needs level 4.
-pub(super) fn field_of_level_four(request: &v1::AppendRequest) -> Option<&'static str> {
-    let has_rule = |entry: &v1::Entry| {
-        let Some(Body::Amendment(it)) = &entry.body else { return false };
-        it.unique_references
-            || it.settle_by_account
-            || it.hold_timeout_seconds.is_some()
-            || it.release_inherited_holds
-    };
-    match request {
-        _ if request.on_refusal() == OnRefusal::RefuseAllConditional => Some("conditions"),
-        _ if !request.repeats_references_of.is_empty() => Some("repeats_references_of"),
-        // An amendment is alone in its request.
-        _ => request.entries.first().is_some_and(has_rule).then_some("entries[0].amendment"),
-    }
-}
 
 /// Whether it is the amendment that lets holds state their own time-out.
 pub(super) fn permits_own_timeouts(request: &v1::AppendRequest) -> bool {
     matches!(request.entries.first().and_then(|entry| entry.body.as_ref()), Some(Body::Amendment(it)) if it.own_hold_timeouts)
 }
 
-/// From level 5 on, an amendment for unique references includes the payment rules. Other commands stay as they are.
+/// An amendment for unique references includes the payment rules. Other commands stay as they are.
 pub(super) fn with_payment_rules(
-    replica: &Replica,
     request: &v1::AppendRequest,
     command: &Arc<PreparedCommand>,
 ) -> Result<Arc<PreparedCommand>, Refusal> {
     match request.entries.first().and_then(|entry| entry.body.as_ref()) {
-        Some(Body::Amendment(it))
-            if it.unique_references && replica.ensure_level(PAYMENT_RULES, "").is_ok() =>
-        {
-            command.with_payment_rules().map(Arc::new)
-        }
+        Some(Body::Amendment(it)) if it.unique_references => command.with_payment_rules().map(Arc::new),
         _ => Ok(command.clone()),
     }
 }
 
-/// The sessions and currencies of the covers in a request. None below level 4, where no condition can be stored.
-pub(super) fn covers<'a>(replica: &Replica, request: &'a v1::AppendRequest) -> Vec<(u32, &'a str)> {
+/// The sessions and currencies of the covers in a request.
+pub(super) fn covers(request: &v1::AppendRequest) -> Vec<(u32, &str)> {
     #[derive(Deserialize)]
     struct Cover {
         #[serde(rename = "cover")]
         _cover: IgnoredAny,
     }
-    let subject = |entry: &'a v1::Entry| {
-        let subject = step_subject(&entry.key).filter(|_| entry.kind() == Kind::Note)?;
-        serde_json::from_slice::<Cover>(&entry.payload).ok().map(|_| subject)
-    };
-    let mut covers: Vec<_> = request.entries.iter().filter_map(subject).collect();
-    covers.retain(|_| replica.ensure_level(CLEARING_RULES, "").is_ok());
-    covers
+    let notes = request.entries.iter().filter(|entry| entry.kind() == Kind::Note);
+    notes
+        .filter_map(|note| {
+            let subject = step_subject(&note.key)?;
+            serde_json::from_slice::<Cover>(&note.payload).ok().map(|_| subject)
+        })
+        .collect()
 }
 
 /// The keys of some entries. One that cannot be read now is left out, because the refusal that names it is true without its key.

@@ -19,7 +19,6 @@ use crate::ledger::{Command, Outcome, PreparedCommand};
 use crate::raft::group::Group;
 use crate::raft::proposer::Proposed;
 use crate::replica::Replica;
-use crate::requests::level::{PLAIN_NAMES, PRODUCTION, at_level};
 use crate::requests::reader::show_created;
 use crate::requests::route::{Effect, Local, route};
 use crate::requests::{Caller, Forward, refuse};
@@ -49,12 +48,6 @@ pub async fn create_journal<W: Forward>(
     let (effect, hops, asked) = (Effect::Writes(0), caller.hops, &request);
     let is_production = request.accounts() == v1::AccountsRule::DeclaredForProduction;
     let amendment = is_production.then(|| first_amendment(replica, &request)).transpose().map_err(refuse)?;
-    if let Some(needed) = is_production.then_some(PRODUCTION).or(request.plain_names.then_some(PLAIN_NAMES)) {
-        let forward = |to| way.create_journal(to, hops, asked);
-        if let Some(made) = at_level(replica, &zero, hops, needed, forward).await? {
-            return Ok(made);
-        }
-    }
     let group = match known_place(replica, &zero, hops, &settings.name).await {
         Some(group) => group,
         None => {

@@ -57,9 +57,7 @@ pub(super) async fn check(
     }
     // A new leader may not have applied all that its predecessor has acknowledged.
     let applied = group.state().ledger().applied();
-    if applied.is_none_or(|(term, _)| term < group.term())
-        && replica.ensure_level(crate::level::PRODUCTION, "").is_ok()
-    {
+    if applied.is_none_or(|(term, _)| term < group.term()) {
         group.linearizable_point(None, REQUEST_TIMEOUT).await?;
     }
     if !group.state().ledger().journal(&request.journal).is_some_and(Journal::is_production) {
