@@ -20,7 +20,7 @@ use tercet_replica::raft::codec::{
     decode_membership, decode_vote, encode_membership, encode_vote, entry_from_wire, entry_to_wire,
     from_record, log_id_from_wire, log_id_to_wire, to_record, vote_from_wire, vote_to_wire,
 };
-use tercet_replica::raft::snapshot::{decode_meta, decode_pairs, encode_meta, encode_pairs};
+use tercet_replica::raft::snapshot::{decode_pairs, encode_pairs};
 use tercet_storage::LogRecord;
 
 /// The group of the bodies.
@@ -67,13 +67,6 @@ pub(crate) fn append_message(bytes: &[u8]) {
         let Ok(entry) = entry_from_wire(sent.clone()) else { continue };
         let again = entry_to_wire(entry).expect("it was encoded");
         assert!(again == sent || again == PeerLogEntry { payload: Bytes::new(), ..sent }, "{again:?}");
-    }
-}
-
-/// Decodes a snapshot's meta record.
-pub(crate) fn snapshot_meta(bytes: &[u8]) {
-    if let Ok(meta) = decode_meta(bytes) {
-        assert_eq!(encode_meta(&meta).expect("it was encoded"), bytes);
     }
 }
 

@@ -288,19 +288,6 @@ impl Carrier for SimCarrier {
         self.net.ask_replica(self.node, to_node, "probes", answer).boxed()
     }
 
-    fn install_snapshot(
-        &self,
-        to_node: u64,
-        chunks: Vec<v1::PeerSnapshotChunk>,
-    ) -> BoxFuture<'static, Result<v1::PeerSnapshotResponse, String>> {
-        let first = chunks.first().cloned().unwrap_or_default();
-        self.ask((to_node, group_of(first.header.as_ref())), "sends a snapshot", move |target| {
-            let first = first.clone();
-            let data: Vec<u8> = chunks.iter().flat_map(|chunk| chunk.data.iter().copied()).collect();
-            async move { target.group.handle_snapshot(first.vote, &first.meta, data.into()).await }
-        })
-    }
-
     fn append_entries(
         &self,
         to_node: u64,

@@ -516,8 +516,6 @@ pub struct Doors {
     pub metrics: Arc<Door>,
     /// The rates of the callers that have a limit.
     pub rates: Rates,
-    /// Held while a snapshot is being received.
-    pub snapshots: Semaphore,
     /// When this node last checked which other nodes answer it, and the result. Locked during the check.
     pub seen: tokio::sync::Mutex<Option<(Instant, Vec<u64>)>>,
 }
@@ -531,7 +529,6 @@ impl Doors {
             peer: Door::new("peer", Bounds::of_peers(limits, connections_max)),
             metrics: Door::new("metrics", Bounds::of_metrics(connections_max)),
             rates: Rates::default(),
-            snapshots: Semaphore::new(1),
             seen: tokio::sync::Mutex::default(),
         }
     }

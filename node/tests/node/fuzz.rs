@@ -170,11 +170,6 @@ fn records_and_messages() {
 
 #[test]
 fn snapshots() {
-    let metas: Vec<Vec<u8>> = memberships()
-        .iter()
-        .flat_map(|membership| [[vec![1], vec![0; 34], membership.clone()].concat()])
-        .collect();
-    run(&metas, 10_000, bodies::snapshot_meta);
     run(&[snapshot()], 8_000, bodies::snapshot);
 }
 
@@ -262,7 +257,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_panic_nowhere(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         for body in [
-            bodies::vote, bodies::membership, bodies::record, bodies::append_message, bodies::snapshot_meta,
+            bodies::vote, bodies::membership, bodies::record, bodies::append_message,
             bodies::snapshot, bodies::proposal, bodies::topology,
         ] {
             body(&bytes);

@@ -139,7 +139,7 @@ pub mod entry {
         Account = 9,
         /// Ends a session within the business date. Alone in its request; no postings.
         Session = 10,
-        /// These three need level 2. They share a request with no other kind, lie in the open session whatever their date, and are never
+        /// These three share a request with no other kind, lie in the open session whatever their date, and are never
         /// recorded as refused.
         /// A stage in the net settlement of a closed session. Its postings count in no position.
         Settlement = 11,
@@ -212,7 +212,7 @@ pub mod entry {
         Hold(::prost::alloc::boxed::Box<super::HoldTerms>),
     }
 }
-/// What a HOLD says of itself. Send it only if Journal.own_hold_timeouts_from is set: a node before 0.5.0 would drop it. Level 5.
+/// What a HOLD says of itself. Send it only if Journal.own_hold_timeouts_from is set.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldTerms {
     /// The store voids the hold after 1 to 86,400 seconds, whatever the journal's time-out is. They are part of the content, so a retry
@@ -474,7 +474,7 @@ pub mod settlement {
         /// The money has moved. The FINAL entries of one request together cancel each participant's position exactly, with postings to POSITION
         /// and SETTLEMENT accounts in this currency; none if there is nothing to cancel. Limits and account status do not refuse them.
         Final = 2,
-        /// These two need level 3, and a session that is FINAL. No session is ever in them.
+        /// These two need a session that is FINAL. No session is ever in them.
         /// FINAL came too early. The entries of one request together restore each participant's position exactly, with postings as FINAL's and
         /// with its reference. The session is PREPARED again, and uses the caps.
         Retracted = 3,
@@ -529,29 +529,28 @@ pub struct Amendment {
     #[prost(bool, tag = "2")]
     pub session_caps: bool,
     /// From here on, a participant pays each UETR once, and a return's instruction_id is used once for its payment. A second entry is refused
-    /// as KEY_CONFLICT, with the first one's key in the metadata "duplicate_of". Postings to aliases are refused, too. Level 4.
-    /// At level 5 it includes the rules of Journal.payment_rules_from, so a journal from level 4 needs this amendment once more.
+    /// as KEY_CONFLICT, with the first one's key in the metadata "duplicate_of". Postings to aliases are refused, too.
+    /// It includes the rules of Journal.payment_rules_from, so a journal that was amended at level 4 needs this amendment once more.
     #[prost(bool, tag = "3")]
     pub unique_references: bool,
     /// The FINAL of a session that is prepared from here on must cancel the net of each account, and not only of each participant. It needs
-    /// session caps, and holds for the sessions that have them. Level 4.
+    /// session caps, and holds for the sessions that have them.
     #[prost(bool, tag = "4")]
     pub settle_by_account: bool,
     /// The store voids each later HOLD without expires_on that is still open after this many seconds, at most 86,400. 0: later holds do not
-    /// time out. Earlier holds keep the time-out that they were booked with. Level 4.
+    /// time out. Earlier holds keep the time-out that they were booked with.
     #[prost(uint32, optional, tag = "5")]
     pub hold_timeout_seconds: ::core::option::Option<u32>,
     /// After a takeover or a restore, inherited and salvaged holds do not time out until the recovery is finished, because their POSTs may
-    /// be among the lost entries. This lets those that are booked so far time out now. Level 4.
+    /// be among the lost entries. This lets those that are booked so far time out now.
     #[prost(bool, tag = "6")]
     pub release_inherited_holds: bool,
     /// Makes it a production journal, for good: docs/clearing/production.md. It includes session_caps, unique_references and
     /// settle_by_account, and is read back with them. The journal needs declared accounts, sessions, and a floor in every currency for each
-    /// POSITION account that is not closed. Level 5. Set no other field: an older node then refuses the amendment as empty.
+    /// POSITION account that is not closed. Set no other field.
     #[prost(bool, tag = "7")]
     pub production: bool,
-    /// Lets later holds state their own time-out, for good. `tercet verify` before 0.5.0 cannot check the journal then. Level 5. Set no
-    /// other field: an older node then refuses the amendment as empty.
+    /// Lets later holds state their own time-out, for good. `tercet verify` before 0.5.0 cannot check the journal then. Set no other field.
     #[prost(bool, tag = "8")]
     pub own_hold_timeouts: bool,
 }
@@ -649,7 +648,7 @@ pub mod fate {
         Voided = 3,
         /// Its expiry date passed while something was left.
         Expired = 4,
-        /// One of the last three, which this node has not noted: below level 2 it keeps no such notes. FindEntries with the hold's key tells.
+        /// One of the last three, which this node has not noted: it ended below level 2. FindEntries with the hold's key tells.
         Ended = 5,
     }
     impl State {
@@ -870,7 +869,7 @@ pub struct Balance {
     pub available: ::prost::alloc::string::String,
     /// The largest debit that the account admits in a new HOLD; never negative. Under session caps it can be less than `available`: a hold
     /// may be posted in a later session, so the open session's credits do not fund it. Empty, like `available`, if no floor limits the
-    /// account. Empty beside an `available`: the node does not know it, as one before 0.4.0.
+    /// account. Empty beside an `available`: the node does not know it.
     #[prost(string, tag = "9")]
     pub available_to_hold: ::prost::alloc::string::String,
 }
@@ -901,7 +900,7 @@ pub struct Hold {
     /// What is left.
     #[prost(message, repeated, tag = "4")]
     pub postings: ::prost::alloc::vec::Vec<Posting>,
-    /// As in StoredEntry. A node before 0.4.0 leaves it out.
+    /// As in StoredEntry.
     #[prost(int64, tag = "5")]
     pub recorded_at_us: i64,
     /// recorded_at_us plus the time-out that it was booked with. The store may void it later than that. 0: it does not time out.
@@ -1101,7 +1100,7 @@ pub struct StatementLine {
     #[prost(bool, tag = "17")]
     pub hold_unread: bool,
 }
-/// How far the logs of one data directory, or of a backup, are known to reach in an epoch that was abandoned. Level 5.
+/// How far the logs of one data directory, or of a backup, are known to reach in an epoch that was abandoned.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OldEnd {
     /// Both ids have 16 bytes.
@@ -1330,8 +1329,7 @@ pub enum AccountsRule {
     Free = 1,
     /// By an ACCOUNT entry. Postings to other accounts are refused as ACCOUNT_UNKNOWN.
     Declared = 2,
-    /// Only in CreateJournalRequest: as DECLARED, and it implies `production`. An older node refuses this value, so it cannot create a
-    /// journal without the protections.
+    /// Only in CreateJournalRequest: as DECLARED, and it implies `production`.
     DeclaredForProduction = 3,
 }
 impl AccountsRule {
@@ -1441,11 +1439,11 @@ pub struct CreateJournalRequest {
     pub late: i32,
     #[prost(enumeration = "DaysRule", tag = "7")]
     pub days: i32,
-    /// Refuses every key, account and participant that is not plain (see Entry). Needs level 2: LEVEL_REFUSED below it.
+    /// Refuses every key, account and participant that is not plain (see Entry).
     #[prost(bool, tag = "8")]
     pub plain_names: bool,
     /// Creates a production journal: it has declared accounts, sessions, and Amendment.production as seq 1. `accounts` must be
-    /// DECLARED_FOR_PRODUCTION. Level 5.
+    /// DECLARED_FOR_PRODUCTION.
     #[prost(bool, tag = "9")]
     pub production: bool,
 }
@@ -1455,7 +1453,7 @@ pub struct GetJournalRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(enumeration = "Consistency", tag = "2")]
     pub consistency: i32,
-    /// Asks for Journal.delivery. A node before 0.4.0 leaves it out.
+    /// Asks for Journal.delivery.
     #[prost(bool, tag = "3")]
     pub with_delivery: bool,
 }
@@ -1500,16 +1498,15 @@ pub struct AppendRequest {
     #[prost(bool, tag = "5")]
     pub brief_receipts: bool,
     /// Limits are judged on the request's net for each account and currency, and not entry by entry, so payments can fund each other.
-    /// Only for PAYMENT entries, with REFUSE_ALL. Entries that are known already count as state, not in the net. Level 3; an older node
-    /// ignores it, and judges entry by entry.
+    /// Only for PAYMENT entries, with REFUSE_ALL. Entries that are known already count as state, not in the net.
     #[prost(bool, tag = "6")]
     pub net_limits: bool,
     /// The request is booked only if all of these hold just before it. Otherwise it is refused as CONDITION_FAILED, and uses up no key. They
-    /// are not judged if every entry is a replay. At most 10,000; on_refusal must be REFUSE_ALL_CONDITIONAL. Level 4.
+    /// are not judged if every entry is a replay. At most 10,000; on_refusal must be REFUSE_ALL_CONDITIONAL.
     #[prost(message, repeated, tag = "7")]
     pub conditions: ::prost::alloc::vec::Vec<Condition>,
     /// In a journal with unique references: the seqs of earlier entries whose references this request may use again, as a cover payment
-    /// does, or a payment that is sent again after its reversal. At most 10,000. Level 4.
+    /// does, or a payment that is sent again after its reversal. At most 10,000.
     #[prost(uint64, repeated, tag = "8")]
     pub repeats_references_of: ::prost::alloc::vec::Vec<u64>,
 }
@@ -1748,8 +1745,8 @@ pub struct TailRequest {
     /// As in ReadRequest.
     #[prost(bytes = "bytes", tag = "3")]
     pub after_chain_hash: ::prost::bytes::Bytes,
-    /// GEO shows only what every site holds, which no takeover by an intact site gives up. Unspecified means the journal's class. Level 3;
-    /// an older node ignores it, so a reader must check ReadResponse.durability_class. With GEO, the first message comes at once and has no
+    /// GEO shows only what every site holds, which no takeover by an intact site gives up. Unspecified means the journal's class.
+    /// With GEO, the first message comes at once and has no
     /// entries, and the head is the newest entry that the node knows to be in every site. CITY is the same as unspecified.
     #[prost(enumeration = "DurabilityClass", tag = "4")]
     pub durability_class: i32,
@@ -1813,7 +1810,7 @@ pub struct ListAccountsResponse {
     pub accounts: ::prost::alloc::vec::Vec<Account>,
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
-    /// This page shows the journal after this seq. A node that speaks only level 1 leaves it out.
+    /// This page shows the journal after this seq.
     #[prost(uint64, tag = "3")]
     pub as_of_seq: u64,
 }
@@ -1840,7 +1837,7 @@ pub struct ListHoldsResponse {
     pub holds: ::prost::alloc::vec::Vec<Hold>,
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
-    /// This page shows the journal after this seq. A node that speaks only level 1 leaves it out.
+    /// This page shows the journal after this seq.
     #[prost(uint64, tag = "3")]
     pub as_of_seq: u64,
 }
@@ -1959,8 +1956,7 @@ pub struct GetStatementRequest {
     pub currency: ::prost::alloc::string::String,
     #[prost(enumeration = "Consistency", tag = "6")]
     pub consistency: i32,
-    /// The stream ends after this many lines, and its last message has a next_page_token if more follow. 0: the whole statement. Level 4;
-    /// a node before 0.4.0 sends the whole statement.
+    /// The stream ends after this many lines, and its last message has a next_page_token if more follow. 0: the whole statement.
     #[prost(uint32, tag = "7")]
     pub page_size: u32,
     /// As in ListJournalsRequest. Any node takes it. All pages show the journal as of the first page's as_of_seq. If a takeover or a restore
@@ -2005,7 +2001,7 @@ pub struct FindEntriesRequest {
     /// entry. More than 10,000 such holds are refused as REQUEST_TOO_LARGE.
     #[prost(bool, tag = "6")]
     pub follow_holds: bool,
-    /// Entries before this seq are not searched. A node before 0.4.0 ignores it, and sends those, too.
+    /// Entries before this seq are not searched.
     #[prost(uint64, tag = "7")]
     pub from_seq: u64,
 }
@@ -2017,8 +2013,7 @@ pub struct FindEntriesResponse {
     /// Refused ones, too. A message may have none.
     #[prost(message, repeated, tag = "2")]
     pub entries: ::prost::alloc::vec::Vec<StoredEntry>,
-    /// Only in the first message: the request's follow_holds, if the node has obeyed it. A node before 0.4.0 does not: ask it again for the
-    /// keys of the holds.
+    /// Only in the first message: the request's follow_holds.
     #[prost(bool, tag = "3")]
     pub follow_holds: bool,
 }
@@ -2457,7 +2452,7 @@ pub mod ledger_client {
         /// node's time for the call is up before its turn. Send these again, alone or in a smaller message.
         ///
         /// If the call itself is refused with a definite reason, no request was carried out; that says nothing about the requests themselves or
-        /// their earlier attempts. After any other failure of the call, every outcome is unknown. It needs level 2: LEVEL_REFUSED below it. A node
+        /// their earlier attempts. After any other failure of the call, every outcome is unknown. A node
         /// without this method answers UNIMPLEMENTED, or PERMISSION_DENIED if it has an access table. Use Append then.
         pub async fn append_many(
             &mut self,
@@ -2505,8 +2500,7 @@ pub mod ledger_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Ledger", "Read"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// The seqs of the entries that were recorded in a span of time, for a Read. It reads no entry. Level 5: LEVEL_REFUSED below it. A node
-        /// without this method answers UNIMPLEMENTED, or PERMISSION_DENIED if it has an access table.
+        /// The seqs of the entries that were recorded in a span of time, for a Read. It reads no entry.
         pub async fn get_range(
             &mut self,
             request: impl tonic::IntoRequest<super::GetRangeRequest>,
@@ -2712,7 +2706,7 @@ pub mod ledger_client {
                 .insert(GrpcMethod::new("tercet.v1.Ledger", "GetPositions"));
             self.inner.unary(req, path, codec).await
         }
-        /// These two need level 4, and a journal with sessions.
+        /// These two need a journal with sessions.
         /// The closed sessions that are not settled, oldest first.
         pub async fn list_sessions(
             &mut self,
@@ -2760,7 +2754,7 @@ pub mod ledger_client {
                 .insert(GrpcMethod::new("tercet.v1.Ledger", "PlanSettlement"));
             self.inner.unary(req, path, codec).await
         }
-        /// These four need level 2, and the asked node answers them itself.
+        /// The asked node answers these four itself.
         /// All balances as of one seq, which is placed. Begin again if the stream breaks off.
         pub async fn stream_balances(
             &mut self,
@@ -2927,7 +2921,7 @@ pub mod ledger_server {
         /// node's time for the call is up before its turn. Send these again, alone or in a smaller message.
         ///
         /// If the call itself is refused with a definite reason, no request was carried out; that says nothing about the requests themselves or
-        /// their earlier attempts. After any other failure of the call, every outcome is unknown. It needs level 2: LEVEL_REFUSED below it. A node
+        /// their earlier attempts. After any other failure of the call, every outcome is unknown. A node
         /// without this method answers UNIMPLEMENTED, or PERMISSION_DENIED if it has an access table. Use Append then.
         async fn append_many(
             &self,
@@ -2947,8 +2941,7 @@ pub mod ledger_server {
             &self,
             request: tonic::Request<super::ReadRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadStream>, tonic::Status>;
-        /// The seqs of the entries that were recorded in a span of time, for a Read. It reads no entry. Level 5: LEVEL_REFUSED below it. A node
-        /// without this method answers UNIMPLEMENTED, or PERMISSION_DENIED if it has an access table.
+        /// The seqs of the entries that were recorded in a span of time, for a Read. It reads no entry.
         async fn get_range(
             &self,
             request: tonic::Request<super::GetRangeRequest>,
@@ -3009,7 +3002,7 @@ pub mod ledger_server {
             tonic::Response<super::GetPositionsResponse>,
             tonic::Status,
         >;
-        /// These two need level 4, and a journal with sessions.
+        /// These two need a journal with sessions.
         /// The closed sessions that are not settled, oldest first.
         async fn list_sessions(
             &self,
@@ -3029,7 +3022,7 @@ pub mod ledger_server {
             >
             + std::marker::Send
             + 'static;
-        /// These four need level 2, and the asked node answers them itself.
+        /// The asked node answers these four itself.
         /// All balances as of one seq, which is placed. Begin again if the stream breaks off.
         async fn stream_balances(
             &self,
@@ -4236,7 +4229,7 @@ pub struct NodeStatus {
     /// Nodes that a takeover has given up, and that are not known to be fenced: they may still acknowledge entries. Also in `warnings`.
     #[prost(string, repeated, tag = "60")]
     pub unfenced: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The segments of its log that are in use, and how many there are at most while archiving keeps up. Below level 2 there is no bound: 0.
+    /// The segments of its log that are in use, and how many there are at most while archiving keeps up.
     #[prost(uint64, tag = "70")]
     pub log_segments: u64,
     #[prost(uint64, tag = "71")]
@@ -4253,7 +4246,7 @@ pub struct NodeStatus {
     /// The stores of `serve --offload`.
     #[prost(message, repeated, tag = "85")]
     pub offload_stores: ::prost::alloc::vec::Vec<OffloadStore>,
-    /// Its data directory is not encrypted, although an earlier one of this node was. Not in `warnings`, because the node works. Level 5.
+    /// Its data directory is not encrypted, although an earlier one of this node was. Not in `warnings`, because the node works.
     #[prost(bool, tag = "90")]
     pub encryption_lost: bool,
     /// The node's clock, microseconds since 1970. 0: its version does not tell it.
@@ -4269,7 +4262,7 @@ pub struct NodeStatus {
     /// one of those up to twice as long, and the last of the rest. Empty: its version does not tell it.
     #[prost(uint64, repeated, tag = "131")]
     pub append_latency_counts: ::prost::alloc::vec::Vec<u64>,
-    /// What its probes have found of its links to the other voters. Empty below level 3, or if its version does not tell it.
+    /// What its probes have found of its links to the other voters.
     #[prost(message, repeated, tag = "140")]
     pub links: ::prost::alloc::vec::Vec<LinkStatus>,
     /// The median duration of the last three flushes of its log, or of its probes while the log is idle, in microseconds. 0: not known.
@@ -5411,14 +5404,14 @@ pub struct Recovery {
     /// As in the leader's NodeStatus.
     #[prost(string, repeated, tag = "2")]
     pub unfenced: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The present settings, to compare lost changes with. Nodes before 0.5.0 leave all three empty. WIRE.md has the topology's bytes.
+    /// The present settings, to compare lost changes with. WIRE.md has the topology's bytes.
     #[prost(uint32, tag = "3")]
     pub level: u32,
     #[prost(bytes = "bytes", tag = "4")]
     pub topology: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "5")]
     pub leader_preference: ::core::option::Option<LeaderPreference>,
-    /// The record that was asked for. Absent if it is not known to be committed or is out of reach, and from nodes before 0.5.0.
+    /// The record that was asked for. Absent if it is not known to be committed or is out of reach.
     #[prost(message, optional, tag = "6")]
     pub record: ::core::option::Option<old_end::Record>,
 }
@@ -5456,7 +5449,7 @@ pub struct AbandonedHistory {
     pub at_us: i64,
     #[prost(string, tag = "12")]
     pub reason: ::prost::alloc::string::String,
-    /// Level 5: every end of its logs that a node, a directory or a backup has shown.
+    /// Every end of its logs that a node, a directory or a backup has shown.
     #[prost(message, repeated, tag = "13")]
     pub ends: ::prost::alloc::vec::Vec<OldEnd>,
     /// It was abandoned at level 5 or later, so the name of a directory says nothing about its end.
@@ -5549,7 +5542,7 @@ pub struct SalvageReport {
     pub first_pending: ::prost::alloc::vec::Vec<salvage_report::Pending>,
     #[prost(message, repeated, tag = "7")]
     pub left: ::prost::alloc::vec::Vec<salvage_report::Left>,
-    /// Level 5. A report without it closes a history only as its sender's statement.
+    /// A report without it closes a history only as its sender's statement.
     #[prost(message, optional, tag = "8")]
     pub evidence: ::core::option::Option<salvage_report::Evidence>,
 }
@@ -5577,7 +5570,7 @@ pub mod salvage_report {
         pub entries: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
         #[prost(string, tag = "2")]
         pub reason: ::prost::alloc::string::String,
-        /// Level 5: a key that ends with * stands only for entries that were recorded in this time, in microseconds since 1970.
+        /// A key that ends with * stands only for entries that were recorded in this time, in microseconds since 1970.
         /// Both 0: at any time.
         #[prost(int64, tag = "3")]
         pub from_us: i64,
@@ -5907,7 +5900,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("tercet.v1.Admin", "WatchEvents"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// The last 1,024 events of the asked node since its start. Needs level 2.
+        /// The last 1,024 events of the asked node since its start.
         pub async fn list_events(
             &mut self,
             request: impl tonic::IntoRequest<super::ListEventsRequest>,
@@ -6172,7 +6165,6 @@ pub mod admin_client {
             self.inner.unary(req, path, codec).await
         }
         /// The histories that takeovers and restores have abandoned, and how far each is salvaged. Asked of any node; group 0's leader answers.
-        /// Level 4.
         pub async fn get_recovery(
             &mut self,
             request: impl tonic::IntoRequest<super::GetRecoveryRequest>,
@@ -6194,8 +6186,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("tercet.v1.Admin", "GetRecovery"));
             self.inner.unary(req, path, codec).await
         }
-        /// Records what a salvage has found, and closes the history if nothing is missing. Needs the role clearing-operator for every journal,
-        /// and level 4.
+        /// Records what a salvage has found, and closes the history if nothing is missing. Needs the role clearing-operator for every journal.
         pub async fn record_salvage(
             &mut self,
             request: impl tonic::IntoRequest<super::RecordSalvageRequest>,
@@ -6220,8 +6211,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("tercet.v1.Admin", "RecordSalvage"));
             self.inner.unary(req, path, codec).await
         }
-        /// Records where the logs of an old data directory end. An end that is not salvaged opens its history again. Needs the role operator,
-        /// and level 5.
+        /// Records where the logs of an old data directory end. An end that is not salvaged opens its history again. Needs the role operator.
         pub async fn record_end(
             &mut self,
             request: impl tonic::IntoRequest<super::RecordEndRequest>,
@@ -6245,7 +6235,7 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Admin", "RecordEnd"));
             self.inner.unary(req, path, codec).await
         }
-        /// Closes a history although entries may be missing. It is approved like a takeover. Level 4.
+        /// Closes a history although entries may be missing. It is approved like a takeover.
         pub async fn write_off_history(
             &mut self,
             request: impl tonic::IntoRequest<super::WriteOffHistoryRequest>,
@@ -6486,7 +6476,7 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Admin", "ListUnits"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends a group's current unit, so that every node archives the log up to here. Asked of any node; the group's leader does it. Level 2.
+        /// Ends a group's current unit, so that every node archives the log up to here. Asked of any node; the group's leader does it.
         pub async fn cut_archive(
             &mut self,
             request: impl tonic::IntoRequest<super::CutArchiveRequest>,
@@ -6512,7 +6502,7 @@ pub mod admin_client {
             self.inner.unary(req, path, codec).await
         }
         /// Applied records of one group, from the asked node's log and units. The node must be a voter or learner that takes part in its epoch,
-        /// and whose content is not disputed. Needs the role backup, and level 2.
+        /// and whose content is not disputed. Needs the role backup.
         pub async fn read_log(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadLogRequest>,
@@ -6535,7 +6525,7 @@ pub mod admin_client {
             self.inner.unary(req, path, codec).await
         }
         /// A checkpoint of one group's state, from the asked node: the rows of its index, and its tables. The node must know that a majority
-        /// shares that state. Needs the role backup, and level 3.
+        /// shares that state. Needs the role backup.
         pub async fn read_checkpoint(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadCheckpointRequest>,
@@ -6560,7 +6550,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("tercet.v1.Admin", "ReadCheckpoint"));
             self.inner.unary(req, path, codec).await
         }
-        /// Tells the asked node that a point of a backup is complete. It shows the point's age from then on. Needs the role backup, and level 2.
+        /// Tells the asked node that a point of a backup is complete. It shows the point's age from then on. Needs the role backup.
         pub async fn report_backup(
             &mut self,
             request: impl tonic::IntoRequest<super::ReportBackupRequest>,
@@ -6622,7 +6612,7 @@ pub mod admin_server {
             tonic::Response<Self::WatchEventsStream>,
             tonic::Status,
         >;
-        /// The last 1,024 events of the asked node since its start. Needs level 2.
+        /// The last 1,024 events of the asked node since its start.
         async fn list_events(
             &self,
             request: tonic::Request<super::ListEventsRequest>,
@@ -6705,13 +6695,11 @@ pub mod admin_server {
             tonic::Status,
         >;
         /// The histories that takeovers and restores have abandoned, and how far each is salvaged. Asked of any node; group 0's leader answers.
-        /// Level 4.
         async fn get_recovery(
             &self,
             request: tonic::Request<super::GetRecoveryRequest>,
         ) -> std::result::Result<tonic::Response<super::Recovery>, tonic::Status>;
-        /// Records what a salvage has found, and closes the history if nothing is missing. Needs the role clearing-operator for every journal,
-        /// and level 4.
+        /// Records what a salvage has found, and closes the history if nothing is missing. Needs the role clearing-operator for every journal.
         async fn record_salvage(
             &self,
             request: tonic::Request<super::RecordSalvageRequest>,
@@ -6719,8 +6707,7 @@ pub mod admin_server {
             tonic::Response<super::AbandonedHistory>,
             tonic::Status,
         >;
-        /// Records where the logs of an old data directory end. An end that is not salvaged opens its history again. Needs the role operator,
-        /// and level 5.
+        /// Records where the logs of an old data directory end. An end that is not salvaged opens its history again. Needs the role operator.
         async fn record_end(
             &self,
             request: tonic::Request<super::RecordEndRequest>,
@@ -6728,7 +6715,7 @@ pub mod admin_server {
             tonic::Response<super::AbandonedHistory>,
             tonic::Status,
         >;
-        /// Closes a history although entries may be missing. It is approved like a takeover. Level 4.
+        /// Closes a history although entries may be missing. It is approved like a takeover.
         async fn write_off_history(
             &self,
             request: tonic::Request<super::WriteOffHistoryRequest>,
@@ -6802,7 +6789,7 @@ pub mod admin_server {
             tonic::Response<super::ListUnitsResponse>,
             tonic::Status,
         >;
-        /// Ends a group's current unit, so that every node archives the log up to here. Asked of any node; the group's leader does it. Level 2.
+        /// Ends a group's current unit, so that every node archives the log up to here. Asked of any node; the group's leader does it.
         async fn cut_archive(
             &self,
             request: tonic::Request<super::CutArchiveRequest>,
@@ -6811,13 +6798,13 @@ pub mod admin_server {
             tonic::Status,
         >;
         /// Applied records of one group, from the asked node's log and units. The node must be a voter or learner that takes part in its epoch,
-        /// and whose content is not disputed. Needs the role backup, and level 2.
+        /// and whose content is not disputed. Needs the role backup.
         async fn read_log(
             &self,
             request: tonic::Request<super::ReadLogRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadLogResponse>, tonic::Status>;
         /// A checkpoint of one group's state, from the asked node: the rows of its index, and its tables. The node must know that a majority
-        /// shares that state. Needs the role backup, and level 3.
+        /// shares that state. Needs the role backup.
         async fn read_checkpoint(
             &self,
             request: tonic::Request<super::ReadCheckpointRequest>,
@@ -6825,7 +6812,7 @@ pub mod admin_server {
             tonic::Response<super::ReadCheckpointResponse>,
             tonic::Status,
         >;
-        /// Tells the asked node that a point of a backup is complete. It shows the point's age from then on. Needs the role backup, and level 2.
+        /// Tells the asked node that a point of a backup is complete. It shows the point's age from then on. Needs the role backup.
         async fn report_backup(
             &self,
             request: tonic::Request<super::ReportBackupRequest>,
@@ -8493,7 +8480,7 @@ pub struct HelloResponse {
     /// Whether the asked node is meant to be encrypted: true if its data directory is, false if it runs with `--unencrypted`. Absent: neither.
     #[prost(bool, optional, tag = "90")]
     pub wants_encryption: ::core::option::Option<bool>,
-    /// The cluster remembers the asker's node id as encrypted, as of `applied_index`. Level 5.
+    /// The cluster remembers the asker's node id as encrypted, as of `applied_index`.
     #[prost(bool, tag = "91")]
     pub expects_encryption: bool,
 }
@@ -8621,7 +8608,7 @@ pub struct PeerProbeResponse {
     pub header: ::core::option::Option<Header>,
     #[prost(message, repeated, tag = "2")]
     pub lines: ::prost::alloc::vec::Vec<PeerLine>,
-    /// Some of the journals that callers have searched at this node lately. The other voters index them, too. Level 4.
+    /// Some of the journals that callers have searched at this node lately. The other voters index them, too.
     #[prost(string, repeated, tag = "3")]
     pub searched_journals: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Whether applying has lately taken much of this node's time. A leader that is late among busy followers keeps leading.
@@ -8889,10 +8876,6 @@ pub struct PeerVoteResponse {
     pub granted: bool,
     #[prost(message, optional, tag = "4")]
     pub last: ::core::option::Option<PeerLogId>,
-    /// The vote is granted, and `last` and everything before it are durable there. Leaders of release 0.3.0 and older use this to skip
-    /// the search for the matching position.
-    #[prost(bool, tag = "5")]
-    pub last_is_flushed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerTransferRequest {
@@ -8912,27 +8895,6 @@ pub struct PeerTransferResponse {
     /// Empty: accepted.
     #[prost(string, tag = "2")]
     pub refused: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PeerSnapshotChunk {
-    #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<Header>,
-    #[prost(message, optional, tag = "2")]
-    pub vote: ::core::option::Option<PeerVote>,
-    /// First chunk only: the snapshot's meta record in Tercet's own encoding.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub meta: ::prost::bytes::Bytes,
-    #[prost(bytes = "bytes", tag = "4")]
-    pub data: ::prost::bytes::Bytes,
-    #[prost(bool, tag = "5")]
-    pub last: bool,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PeerSnapshotResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<Header>,
-    #[prost(message, optional, tag = "2")]
-    pub vote: ::core::option::Option<PeerVote>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchRecordsRequest {
@@ -9505,7 +9467,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Peer", "Compare"));
             self.inner.unary(req, path, codec).await
         }
-        /// Answer at once, and say how promptly the other voters answer you. Level 3.
+        /// Answer at once, and say how promptly the other voters answer you.
         pub async fn probe(
             &mut self,
             request: impl tonic::IntoRequest<super::PeerProbeRequest>,
@@ -9527,7 +9489,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Peer", "Probe"));
             self.inner.unary(req, path, codec).await
         }
-        /// Offer me a copy of a group's files. Level 2.
+        /// Offer me a copy of a group's files.
         pub async fn offer_copy(
             &mut self,
             request: impl tonic::IntoRequest<super::OfferCopyRequest>,
@@ -9549,7 +9511,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Peer", "OfferCopy"));
             self.inner.unary(req, path, codec).await
         }
-        /// A piece of a unit, or of a file that was offered to the asker. Level 2.
+        /// A piece of a unit, or of a file that was offered to the asker.
         pub async fn fetch_file(
             &mut self,
             request: impl tonic::IntoRequest<super::FetchFileRequest>,
@@ -9570,31 +9532,6 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Peer", "FetchFile"));
             self.inner.unary(req, path, codec).await
-        }
-        /// A state snapshot in chunks. No node sends one, and at level 2 it is refused: it would leave a gap in the archive.
-        pub async fn install_snapshot(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::PeerSnapshotChunk>,
-        ) -> std::result::Result<
-            tonic::Response<super::PeerSnapshotResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Frugal::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/tercet.v1.Peer/InstallSnapshot",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tercet.v1.Peer", "InstallSnapshot"));
-            self.inner.client_streaming(req, path, codec).await
         }
     }
 }
@@ -9691,7 +9628,7 @@ pub mod peer_server {
             tonic::Response<super::PeerCompareResponse>,
             tonic::Status,
         >;
-        /// Answer at once, and say how promptly the other voters answer you. Level 3.
+        /// Answer at once, and say how promptly the other voters answer you.
         async fn probe(
             &self,
             request: tonic::Request<super::PeerProbeRequest>,
@@ -9699,7 +9636,7 @@ pub mod peer_server {
             tonic::Response<super::PeerProbeResponse>,
             tonic::Status,
         >;
-        /// Offer me a copy of a group's files. Level 2.
+        /// Offer me a copy of a group's files.
         async fn offer_copy(
             &self,
             request: tonic::Request<super::OfferCopyRequest>,
@@ -9707,20 +9644,12 @@ pub mod peer_server {
             tonic::Response<super::OfferCopyResponse>,
             tonic::Status,
         >;
-        /// A piece of a unit, or of a file that was offered to the asker. Level 2.
+        /// A piece of a unit, or of a file that was offered to the asker.
         async fn fetch_file(
             &self,
             request: tonic::Request<super::FetchFileRequest>,
         ) -> std::result::Result<
             tonic::Response<super::FetchFileResponse>,
-            tonic::Status,
-        >;
-        /// A state snapshot in chunks. No node sends one, and at level 2 it is refused: it would leave a gap in the archive.
-        async fn install_snapshot(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::PeerSnapshotChunk>>,
-        ) -> std::result::Result<
-            tonic::Response<super::PeerSnapshotResponse>,
             tonic::Status,
         >;
     }
@@ -10325,53 +10254,6 @@ pub mod peer_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/tercet.v1.Peer/InstallSnapshot" => {
-                    #[allow(non_camel_case_types)]
-                    struct InstallSnapshotSvc<T: Peer>(pub Arc<T>);
-                    impl<
-                        T: Peer,
-                    > tonic::server::ClientStreamingService<super::PeerSnapshotChunk>
-                    for InstallSnapshotSvc<T> {
-                        type Response = super::PeerSnapshotResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::PeerSnapshotChunk>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::install_snapshot(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InstallSnapshotSvc(inner);
-                        let codec = crate::codec::Frugal::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

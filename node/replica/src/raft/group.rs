@@ -73,8 +73,6 @@ const ENTRIES_PER_REQUEST_MAX: u64 = 256;
 const ENTRIES_PER_APPEND_MAX: u64 = 1_024;
 /// How often a recovering group is checked.
 const RECOVERY_LOOK: Duration = Duration::from_secs(5);
-/// Time limit for a snapshot.
-const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
 
 /// Why a group does not start.
 #[derive(Debug, thiserror::Error)]
@@ -166,7 +164,6 @@ fn config(cluster_name: &str, timing: Timing) -> Config {
         heartbeat_interval: timing.heartbeat_ms,
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
-        install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
         max_payload_entries: ENTRIES_PER_REQUEST_MAX,
         max_append_entries: Some(ENTRIES_PER_APPEND_MAX),
         heartbeat_min_interval: Some(heartbeat_spared_ms(timing)),

@@ -64,7 +64,7 @@ use super::deferred::is_deferred;
 use super::gate::Gate;
 use super::log_store::LogStore;
 use super::runtime::watch;
-use super::snapshot::{Snapshot, SnapshotData, snapshot_chunks};
+use super::snapshot::{Snapshot, SnapshotData};
 use super::types::{LogId, TypeConfig, Vote};
 
 /// Time limit of a call that the peer answers only after it has flushed its log: a vote, or a transfer of leadership. It is longer than
@@ -354,27 +354,15 @@ impl openraft::network::NetVote<TypeConfig> for Network {
 impl openraft::network::NetSnapshot<TypeConfig> for Network {
     type SnapshotData = SnapshotData;
 
+    /// A snapshot would leave a gap in the receiver's archive. A node that is far behind copies files instead.
     async fn full_snapshot(
         &mut self,
-        vote: Vote,
-        snapshot: Snapshot,
-        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _vote: Vote,
+        _snapshot: Snapshot,
+        _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let fail = |why: String| StreamingError::Unreachable(Unreachable::from_string(why));
-        let header = self.peers.header(self.target, self.group);
-        let chunks = snapshot_chunks(&header, &vote, &snapshot.meta, snapshot.snapshot)
-            .map_err(|error| fail(error.to_string()))?;
-        let sent = self.peers.install_snapshot(self.target, chunks);
-        tokio::select! {
-            biased;
-            closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = sent => {
-                let answer = answer.map_err(fail)?;
-                let vote = vote_from_wire(answer.vote).map_err(|error| fail(error.to_string()))?;
-                Ok(SnapshotResponse::new(vote))
-            }
-        }
+        Err(StreamingError::Unreachable(Unreachable::from_string("nodes send no snapshots")))
     }
 }
 

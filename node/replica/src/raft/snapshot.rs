@@ -1,20 +1,19 @@
-//! Snapshots: encodes the checkpointed state of a group, and cuts it into chunks for the network.
+//! Snapshots: encodes the checkpointed state of a group.
 //!
-//! `serve` keeps the whole log in units and segments, so no snapshot is sent in operation. Only the conformance suite exercises purges and snapshots.
+//! `serve` keeps the whole log in units and segments, so no snapshot is sent. Only the conformance suite exercises purges and snapshots.
 //!
-//! Invariants: the encoding is Tercet's own and versioned; decoding never panics; a snapshot is installed only when complete.
+//! Invariants: the encoding is Tercet's own; decoding never panics.
 //!
 //! ```text
-//! meta   version=1 u8 | has_last u8, term u64, index u64 | has_membership_id u8, term u64, index u64 | membership (codec.rs)
-//! data   per pair: key length u32 | key | value length u32 | value
+//! stored membership   has_id u8, term u64, index u64 | membership (codec.rs)
+//! data                per pair: key length u32 | key | value length u32 | value
 //! ```
 
 use bytes::Bytes;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
-use tercet_proto::v1;
 
-use super::codec::{CodecError, decode_membership, encode_membership, vote_to_wire};
-use super::types::{LogId, StoredMembership, TypeConfig, Vote, log_id, term_of};
+use super::codec::{CodecError, decode_membership, encode_membership};
+use super::types::{LogId, StoredMembership, TypeConfig, log_id, term_of};
 
 /// A key and its value in the index.
 pub type Pair = (Vec<u8>, Vec<u8>);
@@ -25,8 +24,6 @@ pub type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 /// A snapshot.
 pub type Snapshot = SnapshotOf<TypeConfig, SnapshotData>;
 
-const CHUNK_BYTES: usize = 1 << 20;
-const VERSION: u8 = 1;
 const ID_BYTES: usize = 17;
 
 /// Bytes that are not a snapshot.
@@ -77,30 +74,6 @@ pub fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership, Snapsh
     let (id, membership) =
         bytes.split_first_chunk::<ID_BYTES>().ok_or(SnapshotError::Malformed("membership is cut"))?;
     Ok(StoredMembership::new(get_id(id)?, decode_membership(membership)?))
-}
-
-/// Encodes a snapshot's metadata.
-///
-/// # Errors
-/// A membership too large for the format.
-pub fn encode_meta(meta: &SnapshotMeta) -> Result<Bytes, CodecError> {
-    let mut out = vec![VERSION];
-    put_id(&mut out, meta.last_log_id.as_ref());
-    out.extend_from_slice(&encode_stored_membership(&meta.last_membership)?);
-    Ok(Bytes::from(out))
-}
-
-/// Decodes a snapshot's metadata.
-///
-/// # Errors
-/// Malformed bytes.
-pub fn decode_meta(bytes: &[u8]) -> Result<SnapshotMeta, SnapshotError> {
-    let Some((&VERSION, rest)) = bytes.split_first() else {
-        return Err(SnapshotError::Malformed("meta has an unknown version"));
-    };
-    let (id, membership) =
-        rest.split_first_chunk::<ID_BYTES>().ok_or(SnapshotError::Malformed("meta is cut"))?;
-    Ok(SnapshotMeta { last_log_id: get_id(id)?, last_membership: decode_stored_membership(membership)? })
 }
 
 /// Encodes pairs as a snapshot's content.
@@ -155,35 +128,6 @@ pub fn ensure_within(data: &[u8], prefix: &[u8]) -> Result<(), SnapshotError> {
     Ok(())
 }
 
-/// Cuts a snapshot into the chunks of an InstallSnapshot call.
-///
-/// # Errors
-/// A membership too large for the format.
-pub fn snapshot_chunks(
-    header: &v1::Header,
-    vote: &Vote,
-    meta: &SnapshotMeta,
-    data: SnapshotData,
-) -> Result<Vec<v1::PeerSnapshotChunk>, CodecError> {
-    let mut meta = encode_meta(meta)?;
-    let mut rest = data;
-    let mut chunks = Vec::new();
-    loop {
-        let data = rest.split_to(rest.len().min(CHUNK_BYTES));
-        let last = rest.is_empty();
-        chunks.push(v1::PeerSnapshotChunk {
-            header: Some(header.clone()),
-            vote: Some(vote_to_wire(vote)),
-            meta: std::mem::take(&mut meta),
-            data,
-            last,
-        });
-        if last {
-            return Ok(chunks);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -212,14 +156,5 @@ mod tests {
         assert!(of(&[b"raft-membership/"]).is_err());
         assert!(of(&[&[0, 0, 0]]).is_err());
         assert!(ensure_within(&[1], &[0]).is_err());
-    }
-
-    #[test]
-    fn meta_round_trips() {
-        let meta =
-            SnapshotMeta { last_log_id: Some(log_id(3, 7)), last_membership: StoredMembership::default() };
-        let bytes = encode_meta(&meta).unwrap();
-        assert_eq!(decode_meta(&bytes).unwrap(), meta);
-        assert!(decode_meta(&bytes[..9]).is_err());
     }
 }

@@ -110,7 +110,6 @@ impl Carrier for Arc<Others> {
         pledge(v1::PledgeRequest) -> v1::PledgeResponse;
         fetch_records(v1::FetchRecordsRequest) -> v1::FetchRecordsResponse;
         compare(v1::PeerCompareRequest) -> v1::PeerCompareResponse;
-        install_snapshot(Vec<v1::PeerSnapshotChunk>) -> v1::PeerSnapshotResponse;
     }
 }
 

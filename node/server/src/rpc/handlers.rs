@@ -123,6 +123,5 @@ impl v1::peer_server::Peer for PeerService {
         probe(v1::PeerProbeRequest) -> v1::PeerProbeResponse;
         offer_copy(v1::OfferCopyRequest) -> v1::OfferCopyResponse;
         fetch_file(v1::FetchFileRequest) -> v1::FetchFileResponse;
-        install_snapshot(Streaming<v1::PeerSnapshotChunk>) -> v1::PeerSnapshotResponse;
     }
 }

@@ -1,7 +1,6 @@
 //! The Peer service: answers Raft's messages and other requests from the other nodes.
 //!
-//! Invariants: the header of every message is checked, for a snapshot before any of its content is collected; a node that may not
-//! take part yet answers only Hello.
+//! Invariants: the header of every message is checked; a node that may not take part yet answers only Hello.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -37,11 +36,6 @@ use crate::raft::electorate;
 use crate::raft::group::Group;
 use crate::replica::{compare, copy, probes, repair};
 use crate::succession::{complete_answer, fence, takeover};
-
-/// A larger snapshot is not read into memory. Only one is received at a time.
-const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
-/// A snapshot's metadata is mainly a membership.
-const SNAPSHOT_META_BYTES_MAX: usize = 64 << 10;
 
 /// The service.
 pub struct PeerService {
@@ -494,50 +488,5 @@ impl PeerService {
         let header = this.accept_member(request.header.as_ref())?;
         let answer = copy::fetch_file(&this.node.replica, &request).await.map_err(refuse)?;
         Ok(Response::new(v1::FetchFileResponse { header, ..answer }))
-    }
-
-    pub(super) async fn install_snapshot(
-        &self,
-        request: Request<Streaming<v1::PeerSnapshotChunk>>,
-    ) -> Result<Response<v1::PeerSnapshotResponse>, Status> {
-        let (this, mut chunks) = (self.of(&request), request.into_inner());
-        let cut = || internal("the snapshot ended before its last chunk");
-        // The sender, the group and the metadata are checked before any content is collected.
-        let first = chunks.message().await?.ok_or_else(cut)?;
-        let group = this.group(first.header.as_ref())?;
-        Self::judge_term(&group, first.vote.as_ref())?;
-        let header = this.header(first.header.as_ref());
-        if first.meta.len() > SNAPSHOT_META_BYTES_MAX {
-            return Err(internal("the snapshot's meta record is too large"));
-        }
-        group.ensure_snapshot_fits(first.vote, &first.meta).map_err(internal)?;
-        if this.node.topology.level() >= crate::level::SETTLEMENT {
-            let why = "from level 2 on no snapshot is taken, because it would leave a gap in the archive";
-            return Err(refuse(Refusal::new(Reason::LevelRefused, "", why)));
-        }
-        let _one = this.node.doors.snapshots.try_acquire().map_err(|_| {
-            refuse(Refusal::new(
-                Reason::Overloaded,
-                "",
-                "another snapshot is being received; try again shortly",
-            ))
-        })?;
-        let mut data = Vec::new();
-        let mut next = Some(first.data);
-        let mut last = first.last;
-        while let Some(bytes) = next.take() {
-            if data.len().saturating_add(bytes.len()) > SNAPSHOT_BYTES_MAX {
-                return Err(internal(format!("the snapshot is larger than {SNAPSHOT_BYTES_MAX} bytes")));
-            }
-            data.extend_from_slice(&bytes);
-            if last {
-                let answer =
-                    group.handle_snapshot(first.vote, &first.meta, data.into()).await.map_err(internal)?;
-                return Ok(Response::new(v1::PeerSnapshotResponse { header, ..answer }));
-            }
-            let chunk = chunks.message().await?.ok_or_else(cut)?;
-            (next, last) = (Some(chunk.data), chunk.last);
-        }
-        Err(cut())
     }
 }

@@ -13,7 +13,6 @@ use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
 use super::Group;
-use crate::ledger::Ledger;
 use crate::placement::Watermarks;
 use crate::raft::codec::{
     CodecError, decode_vote, entry_from_wire, log_id_from_wire, log_id_to_wire, to_point, vote_from_wire,
@@ -21,7 +20,6 @@ use crate::raft::codec::{
 };
 use crate::raft::deferred::is_deferred;
 use crate::raft::network::payload_bytes;
-use crate::raft::snapshot::{Snapshot, decode_meta, ensure_within};
 use crate::raft::types::{LogId, TypeConfig, Vote, term_of};
 
 impl Group {
@@ -216,15 +214,11 @@ impl Group {
             self.contact.voted();
         }
         drop(voting);
-        let last_is_flushed = response.vote_granted
-            && !pre_vote
-            && response.last_log_id.as_ref().is_some_and(|last| self.is_flushed(last));
         Ok(v1::PeerVoteResponse {
             header: None,
             vote: Some(vote_to_wire(&response.vote)),
             granted: response.vote_granted,
             last: log_id_to_wire(response.last_log_id.as_ref()),
-            last_is_flushed,
         })
     }
 
@@ -248,35 +242,5 @@ impl Group {
         let rpc = TransferLeaderRequest::new(from, request.to_node, log_id_from_wire(request.last));
         let answer = self.raft.handle_transfer_leader(rpc).await.map_err(|error| error.to_string())?;
         Ok(answer.err().map(|refused| refused.to_string()).unwrap_or_default())
-    }
-
-    /// Checks a snapshot's vote and metadata before any of its content is collected.
-    ///
-    /// # Errors
-    /// A vote or a meta record that cannot be read.
-    pub fn ensure_snapshot_fits(&self, vote: Option<v1::PeerVote>, meta: &[u8]) -> Result<(), String> {
-        vote_from_wire(vote).map_err(|error| error.to_string())?;
-        decode_meta(meta).map_err(|error| error.to_string())?;
-        Ok(())
-    }
-
-    /// Installs a snapshot that has arrived completely.
-    ///
-    /// # Errors
-    /// The message cannot be decoded, or Raft has stopped.
-    pub async fn handle_snapshot(
-        &self,
-        vote: Option<v1::PeerVote>,
-        meta: &[u8],
-        data: bytes::Bytes,
-    ) -> Result<v1::PeerSnapshotResponse, String> {
-        let vote = vote_from_wire(vote).map_err(|error| error.to_string())?;
-        let meta = decode_meta(meta).map_err(|error| error.to_string())?;
-        // Checked here, because openraft shuts the group down on any error of the state machine.
-        ensure_within(&data, &Ledger::key_prefix(self.params.group)).map_err(|error| error.to_string())?;
-        let snapshot = Snapshot { meta, snapshot: data };
-        let answer =
-            self.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| error.to_string())?;
-        Ok(v1::PeerSnapshotResponse { header: None, vote: Some(vote_to_wire(&answer.vote)) })
     }
 }

@@ -87,12 +87,6 @@ pub trait Carrier: Send + Sync {
     ) -> BoxFuture<'static, Result<v1::PeerProbeResponse, String>> {
         Box::pin(std::future::ready(Err("this network carries no probes".to_owned())))
     }
-    /// Sends a snapshot.
-    fn install_snapshot(
-        &self,
-        to_node: u64,
-        chunks: Vec<v1::PeerSnapshotChunk>,
-    ) -> BoxFuture<'static, Result<v1::PeerSnapshotResponse, String>>;
     /// Opens an append stream.
     fn append_entries(
         &self,

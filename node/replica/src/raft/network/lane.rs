@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | control | heartbeats, votes, greetings, leader transfers | HTTP/2 keep-alive, and unanswered heartbeats |
 //! | entries | append requests with log entries | unanswered requests (`link`) |
-//! | calls | forwarded calls of clients, records for repair, snapshots | HTTP/2 keep-alive with long time-outs |
+//! | calls | forwarded calls of clients, records for repair | HTTP/2 keep-alive with long time-outs |
 //! | probes | measurements of the line | an unanswered probe |
 //!
 //! A ping waits behind the other data on its connection. So on a busy connection a late pong means nothing.

@@ -240,22 +240,6 @@ impl Transport {
         Ok(answer)
     }
 
-    pub(super) async fn install_snapshot(
-        &self,
-        to_node: u64,
-        chunks: Vec<v1::PeerSnapshotChunk>,
-    ) -> Result<v1::PeerSnapshotResponse, String> {
-        let peers = match self {
-            Self::Grpc(peers) => peers,
-            Self::Carried(carrier) => return carrier.install_snapshot(to_node, chunks).await,
-        };
-        let mut client = peers.bulk_client(to_node).map_err(words)?;
-        let sent = client.install_snapshot(tokio_stream::iter(chunks)).await;
-        let answer = sent.map(tonic::Response::into_inner).map_err(words)?;
-        peers.accept_answer(to_node, answer.header.as_ref())?;
-        Ok(answer)
-    }
-
     /// A new append stream to a node, for log entries or for heartbeats.
     pub(super) fn link(&self, to_node: u64, traffic: Traffic) -> AppendLink {
         match self {

@@ -78,7 +78,6 @@ impl Carrier for Beside {
         hello(v1::HelloRequest) -> v1::HelloResponse;
         fetch_records(v1::FetchRecordsRequest) -> v1::FetchRecordsResponse;
         compare(v1::PeerCompareRequest) -> v1::PeerCompareResponse;
-        install_snapshot(Vec<v1::PeerSnapshotChunk>) -> v1::PeerSnapshotResponse;
         append_entries(mpsc::UnboundedReceiver<v1::PeerAppendRequest>) -> CarriedAnswers;
     }
 }

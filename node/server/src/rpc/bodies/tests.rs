@@ -176,7 +176,7 @@ async fn who_stands_still_is_refused_and_who_is_slow_is_not() {
 #[test]
 fn the_methods_that_take_a_stream_are_known() {
     let paths = streaming_methods();
-    for method in ["Ledger/AppendStream", "Peer/AppendEntries", "Peer/InstallSnapshot"] {
+    for method in ["Ledger/AppendStream", "Peer/AppendEntries", "Peer/Forward"] {
         assert!(paths.contains(&format!("/tercet.v1.{method}")), "{method} in {paths:?}");
     }
     assert!(!paths.iter().any(|path| path.ends_with("/Append")));

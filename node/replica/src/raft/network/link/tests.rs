@@ -131,14 +131,6 @@ impl Carrier for Line {
     ) -> BoxFuture<'static, Result<v1::FetchRecordsResponse, String>> {
         std::future::pending().boxed()
     }
-
-    fn install_snapshot(
-        &self,
-        _: u64,
-        _: Vec<v1::PeerSnapshotChunk>,
-    ) -> BoxFuture<'static, Result<v1::PeerSnapshotResponse, String>> {
-        std::future::pending().boxed()
-    }
 }
 
 fn link(bytes_per_second: u64) -> (AppendLink, Arc<Line>) {
