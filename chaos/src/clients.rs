@@ -27,7 +27,7 @@ use crate::checker::{Checked, check_invariants};
 use crate::history::{FORMAT, Header, History, Recorder};
 use crate::output::print;
 use crate::report::Verdict;
-use crate::results::{ADAPTER_LOG, HISTORY, Results};
+use crate::results::{HISTORY, Results};
 use crate::run::{RunOptions, places};
 use crate::workload::JOURNAL;
 use adapter::Finding;
@@ -108,17 +108,11 @@ impl Case {
 }
 
 /// Judges the client behind the adapter `command` by these cases, or by all if none is named. Prints a line for each, and writes
-/// `history.jsonl`, `final.jsonl` and `adapter.log`.
+/// `history.jsonl`, `final.jsonl` and `adapter.log` into `results`.
 ///
 /// # Errors
 /// The harness could not carry it out, or the adapter does not start.
-pub async fn run(command: &[OsString], cases: &[Case], options: &RunOptions) -> Result<Verdict> {
-    Box::pin(run_into(command, cases, options, &Results::claim(&options.out, &[ADAPTER_LOG])?)).await
-}
-
-/// Like [`run`], for a caller that has claimed `options.out`.
-#[doc(hidden)]
-pub async fn run_into(
+pub async fn run(
     command: &[OsString],
     cases: &[Case],
     options: &RunOptions,

@@ -64,17 +64,11 @@ struct Happened {
     packets_dropped: Option<u64>,
 }
 
-/// Runs a scenario and writes `history.jsonl`, `final.jsonl`, `report.json` and `report.html`.
+/// Runs a scenario and writes `history.jsonl`, `final.jsonl`, `report.json` and `report.html` into `results`.
 ///
 /// # Errors
 /// The harness could not carry it out.
-pub async fn run(scenario: &Scenario, options: &RunOptions) -> Result<Report> {
-    Ok(Box::pin(run_into(scenario, options, &Results::claim(&options.out, &[])?)).await?.report)
-}
-
-/// Like [`run`], for a caller that has claimed `options.out`.
-#[doc(hidden)]
-pub async fn run_into(scenario: &Scenario, options: &RunOptions, results: &Results) -> Result<CheckedReport> {
+pub async fn run(scenario: &Scenario, options: &RunOptions, results: &Results) -> Result<CheckedReport> {
     let cuts_power = scenario.steps().iter().any(|step| step.blow == Blow::PowerLoss);
     let logs = results.prepare_nodes()?;
     let cluster_options = ClusterOptions {

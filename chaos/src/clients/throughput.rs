@@ -44,13 +44,7 @@ impl Tally {
 ///
 /// # Errors
 /// A client fails, appends nothing, or reports more or fewer appends than the journal has got.
-pub async fn measure(command: &[OsString], duration: Duration, options: &RunOptions) -> Result<()> {
-    measure_into(command, duration, options, &Results::claim(&options.out, &[ADAPTER_LOG])?).await
-}
-
-/// Like [`measure`], for a caller that has claimed `options.out`.
-#[doc(hidden)]
-pub async fn measure_into(
+pub async fn measure(
     command: &[OsString],
     duration: Duration,
     options: &RunOptions,

@@ -60,10 +60,10 @@ pub(crate) fn judge_client(args: &ClientsArgs) -> Result<Verdict> {
     };
     let verdict = until_signal(Box::pin(async {
         match args.throughput.map(Duration::from_secs) {
-            Some(each) => throughput::measure_into(&args.command, each, &options, &results)
-                .await
-                .map(|()| Verdict::Pass),
-            None => clients::run_into(&args.command, &args.cases, &options, &results).await,
+            Some(each) => {
+                throughput::measure(&args.command, each, &options, &results).await.map(|()| Verdict::Pass)
+            }
+            None => clients::run(&args.command, &args.cases, &options, &results).await,
         }
     }));
     // What is judged is the client, so the nodes' data explains nothing.

@@ -8,7 +8,7 @@ use tercet_chaos::namespace;
 use tercet_chaos::output::print;
 use tercet_chaos::report::Verdict;
 use tercet_chaos::results::{DATA, Results};
-use tercet_chaos::run::{RunOptions, run_into};
+use tercet_chaos::run::RunOptions;
 use tercet_chaos::scenario::{NetworkKind, Scenario};
 use tercet_testbed::program::find_tercet;
 use tokio::signal::unix::{SignalKind, signal};
@@ -80,7 +80,7 @@ pub(crate) fn run_scenario(args: &RunArgs) -> Result<Verdict> {
         }
     }
     tracing::info!(scenario = scenario.name, seed = options.seed, out = %out.display(), "run");
-    let checked = until_signal(Box::pin(run_into(&scenario, &options, &results)))?;
+    let checked = until_signal(Box::pin(tercet_chaos::run::run(&scenario, &options, &results)))?;
     print(&checked)?;
     print(format!("report     {}", out.join("report.html").display()))?;
     let verdict = checked.report.verdict;

@@ -208,19 +208,6 @@ impl Oracle {
         self.sessions.len()
     }
 
-    /// The first balance that is below its account's floor.
-    #[must_use]
-    pub fn breach(&self) -> Option<String> {
-        self.accounts.values().find_map(|rule| {
-            rule.limits.iter().find_map(|limit| {
-                let place = (rule.account.clone(), limit.currency.clone());
-                let balance = self.balances.get(&place).copied().unwrap_or(0);
-                let floor = i128::from(limit.floor.filter(|floor| balance < i128::from(*floor))?);
-                Some(format!("{} has {balance} {}, its floor is {floor}", rule.account, limit.currency))
-            })
-        })
-    }
-
     fn judge(
         &mut self,
         seq: u64,

@@ -98,22 +98,6 @@ impl Repository {
         Ok(self.chain(group, newest, index, Follow::Ids)?.units.pop().filter(|unit| unit.first <= index))
     }
 
-    /// The first few records of a group, at least one. It reads one object.
-    pub fn first_records(&self, point: &Point, group: GroupId) -> Result<Vec<LogRecord>> {
-        let none = || BackupError::Input(format!("{} has no first record of group {group}", point.name));
-        let piece = match point.groups.get(group as usize).and_then(|of| of.unit) {
-            Some(_) => self
-                .units(group)?
-                .into_keys()
-                .find(|unit| unit.first == 0)
-                .map(|unit| Piece::Unit(group, unit)),
-            None => point.tails().find(|tail| tail.place().0 == group),
-        };
-        let piece = piece.ok_or_else(none)?;
-        let Fetched { head, plain, .. } = self.fetch(&piece)?;
-        Ok(head.read_block(&plain, 0).map_err(|error| Damage::corrupt(self.path(piece.name()), error))?)
-    }
-
     /// Reads records of a group. It is an error if the point does not hold them all.
     pub fn records(&self, point: &Point, group: GroupId, range: RangeInclusive<u64>) -> Records {
         Records {

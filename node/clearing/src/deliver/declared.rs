@@ -142,7 +142,7 @@ impl Declared {
         let original = Sources::element(entry)
             .filter(|_| credit.side() == Side::Credit && entry.postings.iter().all(is_known))?;
         let mut shows_type = true;
-        let made = forward::payment_in(
+        let made = forward::payment(
             self.edition(),
             &Booked { original, ..self.booked(stored, entry, credit) },
             || {

@@ -157,7 +157,7 @@ impl<'h> Sorter<'h> {
         let message = |booked: Booked<'_>| match (&details, target) {
             (Details::Element(original, kind), None) => {
                 let kind = || kind.unwrap_or_else(|| sources.message_type(stored));
-                forward::payment_in(declared.edition(), &Booked { original, ..booked }, kind)
+                forward::payment(declared.edition(), &Booked { original, ..booked }, kind)
             }
             (_, None) => None,
             (_, Some((Target { stored: payment, definition, posted, .. }, paid))) => {

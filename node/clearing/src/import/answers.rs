@@ -179,7 +179,7 @@ impl<'h> Answers<'h> {
             envelope: self.envelope,
         };
         let mut out = NewFile::create(path)?;
-        pacs002::write_to(&mut out, (&heading, summary.is_member), &summary.group, transactions)?;
+        pacs002::write(&mut out, (&heading, summary.is_member), &summary.group, transactions)?;
         Ok(out.commit_one_of_many()?)
     }
 

@@ -183,7 +183,7 @@ impl File {
         let path = out.folder.join(format!("{}{currency}-{}.pacs009.xml", prefix(books), which.label()));
         let mut bytes = Vec::new();
         let agent = out.names_instructing_agent.then(|| books.house());
-        pacs009::write_with_agent(
+        pacs009::write(
             &mut bytes,
             &heading,
             &Instructions { date, currency, digits, purpose, transfers },
@@ -306,6 +306,7 @@ mod tests {
             &mut bytes,
             &heading,
             &Instructions { date, currency: "CNY", digits: 2, purpose: "p", transfers },
+            None,
         )
         .unwrap();
         bytes

@@ -129,7 +129,7 @@ impl<'a> Notices<'a> {
                 names.name(owner)
             ));
             let written = NewFile::create(&path).map_err(WriteError::from).and_then(|mut file| {
-                camt054::write_with_remark(&mut file, &heading, &notifications, remark(owner).trim())?;
+                camt054::write(&mut file, &heading, &notifications, remark(owner).trim())?;
                 Ok(file.commit()?)
             });
             written.map_err(|error| Failure::failed(error.to_string()))?;

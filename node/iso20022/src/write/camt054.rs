@@ -19,24 +19,11 @@ pub struct Notification<'a> {
     pub lines: Vec<v1::StatementLine>,
 }
 
-/// Writes a whole message.
+/// Writes a whole message, with a remark of up to 500 characters as the `AddtlNtfctnInf` of each account.
 ///
 /// # Errors
 /// See [`WriteError`].
 pub fn write(
-    out: &mut impl Write,
-    heading: &Heading<'_>,
-    notifications: &[Notification<'_>],
-) -> Result<(), WriteError> {
-    write_with_remark(out, heading, notifications, "")
-}
-
-/// Like [`write()`], with a remark of up to 500 characters as the `AddtlNtfctnInf` of each account.
-///
-/// # Errors
-/// See [`WriteError`].
-#[doc(hidden)]
-pub fn write_with_remark(
     out: &mut impl Write,
     heading: &Heading<'_>,
     notifications: &[Notification<'_>],

@@ -274,13 +274,7 @@ fn kind_of(payment: &Element<'_>) -> Option<MessageType> {
 /// The type and the transaction of a payment. `kind` is asked if its element does not show the type.
 ///
 /// None: the original is no such element, or the amount has too many digits.
-pub fn payment(booked: &Booked<'_>, kind: impl FnOnce() -> MessageType) -> Option<(MessageType, String)> {
-    payment_in(Edition::First, booked, kind)
-}
-
-/// [`payment`] in any edition.
-#[doc(hidden)]
-pub fn payment_in(
+pub fn payment(
     edition: Edition<'_>,
     booked: &Booked<'_>,
     kind: impl FnOnce() -> MessageType,

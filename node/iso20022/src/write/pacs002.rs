@@ -130,25 +130,12 @@ pub struct Booking {
     pub date: BusinessDate,
 }
 
-/// Writes a report. If the heading's receiver is [`NOT_PROVIDED`], the document names none.
+/// Writes a report. If the heading's receiver is [`NOT_PROVIDED`], the document names none. With `is_member`, the receiver's name is no
+/// BIC, whatever it looks like.
 ///
 /// # Errors
 /// Those of `out`, and a time outside the years 1 to 9999.
 pub fn write<'a>(
-    out: &mut impl Write,
-    heading: &Heading<'_>,
-    group: &GroupStatus<'_>,
-    transactions: impl Iterator<Item = TransactionStatus<'a>>,
-) -> Result<(), WriteError> {
-    write_to(out, (heading, false), group, transactions)
-}
-
-/// Like [`write()`]. With `is_member`, the receiver's name is no BIC, whatever it looks like.
-///
-/// # Errors
-/// As [`write()`].
-#[doc(hidden)]
-pub fn write_to<'a>(
     out: &mut impl Write,
     (heading, is_member): (&Heading<'_>, bool),
     group: &GroupStatus<'_>,
@@ -256,7 +243,7 @@ mod tests {
             booking: None,
         };
         let mut out = Vec::new();
-        write(&mut out, &heading, &group, [transaction].into_iter()).unwrap();
+        write(&mut out, (&heading, false), &group, [transaction].into_iter()).unwrap();
         let text: String = String::from_utf8(out).unwrap().lines().map(str::trim).collect();
         let expected = format!(
             "<StsId>7</StsId><OrgnlEndToEndId>{}</OrgnlEndToEndId><OrgnlTxId>&lt;b&gt;</OrgnlTxId><TxSts>RJCT</TxSts>\

@@ -39,24 +39,11 @@ pub struct Instructions<'a> {
     pub transfers: &'a [Transfer],
 }
 
-/// Writes a whole message. It names no instructing or instructed agent, so `Dbtr` and `Cdtr` say who pays whom.
+/// Writes a whole message. `Dbtr` and `Cdtr` say who pays whom. Each transaction names `instructing_agent` as its `InstgAgt`.
 ///
 /// # Errors
 /// See [`WriteError`].
 pub fn write(
-    out: &mut impl Write,
-    heading: &Heading<'_>,
-    instructions: &Instructions<'_>,
-) -> Result<(), WriteError> {
-    write_with_agent(out, heading, instructions, None)
-}
-
-/// Like [`write()`]. Each transaction names `instructing_agent` as its `InstgAgt`.
-///
-/// # Errors
-/// See [`WriteError`].
-#[doc(hidden)]
-pub fn write_with_agent(
     out: &mut impl Write,
     heading: &Heading<'_>,
     instructions: &Instructions<'_>,

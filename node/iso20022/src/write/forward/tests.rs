@@ -12,7 +12,7 @@ fn booked<'a>(original: &'a str, references: &'a v1::References) -> Booked<'a> {
 
 fn forwarded(inner: &str) -> (MessageType, String) {
     let original = format!("<p:CdtTrfTxInf>{inner}</p:CdtTrfTxInf>");
-    payment(&booked(&original, &v1::References::default()), || MessageType::Pacs008).unwrap()
+    payment(Edition::First, &booked(&original, &v1::References::default()), || MessageType::Pacs008).unwrap()
 }
 
 #[test]
@@ -113,7 +113,10 @@ fn what_no_message_can_carry_is_refused() {
     for (original, amount) in
         [("{}", 1), ("<a/>", 1), ("<CdtTrfTxInf>", 1), (&deep, 1), ("<CdtTrfTxInf/>", i64::MAX)]
     {
-        assert_eq!(payment(&Booked { amount, ..booked(original, &ids) }, || MessageType::Pacs008), None);
+        assert_eq!(
+            payment(Edition::First, &Booked { amount, ..booked(original, &ids) }, || MessageType::Pacs008),
+            None
+        );
     }
 }
 
