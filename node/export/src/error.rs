@@ -8,7 +8,7 @@ use tercet_proto::client::ClientError;
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// The directory is not this export's.
-    #[error("{path}: {why}: name another directory with --out")]
+    #[error("{path}: {why}")]
     Foreign {
         /// The directory or its manifest.
         path: PathBuf,
@@ -35,7 +35,7 @@ pub enum ExportError {
         why: &'static str,
     },
     /// An entry does not match its hashes.
-    #[error("seq {seq} is not exported: {why}; run `tercet verify`")]
+    #[error("seq {seq} is not exported: {why}")]
     BrokenChain {
         /// The entry.
         seq: u64,

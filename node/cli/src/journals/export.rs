@@ -57,9 +57,14 @@ impl From<ExportError> for Failure {
                 refusal.metadata.insert("seq".into(), seq.to_string());
                 return Self::refused(refusal);
             }
-            ExportError::Foreign { .. } => Exit::Input,
+            ExportError::Foreign { .. } => {
+                return Self::input(format!("{error}: name another directory with --out"));
+            }
+            ExportError::BrokenChain { .. } => {
+                return Self::new(Exit::Verification, format!("{error}; run `tercet verify`"));
+            }
             ExportError::Busy(_) | ExportError::Io { .. } => Exit::Failed,
-            ExportError::Changed { .. } | ExportError::BrokenChain { .. } => Exit::Verification,
+            ExportError::Changed { .. } => Exit::Verification,
         };
         Self::new(exit, error.to_string())
     }

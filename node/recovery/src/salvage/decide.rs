@@ -165,7 +165,7 @@ impl Decisions {
         }
         let why = match (&verdict.why, &verdict.outcomes, verdict.now) {
             (Some(why), ..) => why.clone(),
-            (_, Some(outcomes), _) => explain(outcomes, None, false).0,
+            (_, Some(outcomes), _) => explain(outcomes, None),
             (.., Now::DateClosed) => format!(
                 "its business date {} is closed, so it can only be booked on the open one",
                 old.entry.business_date

@@ -21,7 +21,8 @@ pub(super) struct Differences {
 }
 
 fn describe(salvaged: &Salvaged, outcomes: &Outcomes) -> String {
-    let (what, advice) = explain(outcomes, salvaged.why.as_deref(), salvaged.rebook.is_some());
+    let what = explain(outcomes, salvaged.why.as_deref());
+    let advice = advice(outcomes, salvaged.rebook.is_some());
     format!(
         "CONFLICT: {}\n  {advice}.",
         printable(&format!("{}, key {}: {what}", salvaged.journal, outcomes.then.key))
@@ -68,5 +69,19 @@ impl Differences {
             "{conflicts} between an outcome then and now; the list is whole, and `outcomes` in it has both"
         );
         Err(Failure::new(Exit::InPart, why))
+    }
+}
+
+/// What can be done about two outcomes that differ.
+fn advice(Outcomes { then, now }: &Outcomes, has_rebook: bool) -> &'static str {
+    match (&then.result, now.as_ref().map(|now| &now.result)) {
+        (Recorded::Refused { .. }, _) => {
+            "Tell its sender, or undo it with `tercet reverse` or `tercet hold void`"
+        }
+        (_, Some(Recorded::Booked { .. })) => {
+            "Compare it with the receipt, and with the instructions that were sent"
+        }
+        _ if has_rebook => "Remove the cause, if there is one, and book it with --rebook",
+        _ => "It is not appended from this list: decide with `tercet salvage --book` and --accept or --leave",
     }
 }
