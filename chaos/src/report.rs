@@ -252,7 +252,7 @@ pub fn terms_led(history: &History) -> BTreeMap<u64, u64> {
 /// The leaders that observations show.
 pub fn leaders(history: &History) -> Vec<LeaderReport> {
     let mut leaders: Vec<LeaderReport> = Vec::new();
-    for seen in history.observations.iter().filter(|seen| seen.role == "leader" && seen.group == 0) {
+    for seen in history.observations.iter().filter(|seen| seen.is_leader() && seen.group == 0) {
         if !leaders.iter().any(|known| known.term == seen.term && known.node == seen.node) {
             leaders.push(LeaderReport { t: seen.t, term: seen.term, node: seen.node.clone() });
         }

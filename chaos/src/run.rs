@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use futures::future::join_all;
 use tercet_proto::client::{Client, ClientError, ClientOptions};
+use tercet_proto::roles::Standing;
 use tokio::task::AbortHandle;
 
 use crate::blow::Blow;
@@ -271,7 +272,7 @@ async fn observations(cluster: &ProcessCluster, member: &Member) -> Option<Vec<O
         committed: group.committed_index,
         applied: group.applied_index,
     });
-    (cluster.starts(member) == start && status.standing == "member").then(|| seen.collect())
+    (cluster.starts(member) == start && status.standing() == Some(Standing::Member)).then(|| seen.collect())
 }
 
 fn link_reports(cluster: &ProcessCluster) -> Vec<LinkReport> {

@@ -15,6 +15,7 @@
 //! | [`topology`] | sites, zones, nodes; the failures that a topology survives; Raft's timing |
 //! | [`json`] | protobuf JSON, one message per line |
 //! | [`client`] | the client, which follows the leader and repeats requests safely |
+//! | [`roles`] | a node's role and standing, as enums |
 //! | [`views`] | what the nodes' own views say together: who leads, who is missed |
 //! | [`money`] | amounts as people write and read them |
 //! | [`tls`] | mutual TLS: who a process is, and its certificates |
@@ -30,6 +31,7 @@ mod many;
 pub mod money;
 pub mod reason;
 pub mod refusal;
+pub mod roles;
 pub mod text;
 pub mod tls;
 pub mod topology;

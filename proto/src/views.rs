@@ -6,6 +6,7 @@ mod weaknesses;
 
 #[doc(hidden)]
 pub use self::weaknesses::{Weakness, WeaknessKind, reaches, weaknesses};
+use crate::roles::Standing;
 use crate::v1;
 
 /// A node of the topology with its answer.
@@ -71,7 +72,7 @@ pub fn leader_of(views: &[NodeView], group: u32) -> Option<(&str, &v1::GroupStat
         .iter()
         .filter(|view| view.status.as_ref().is_ok_and(|status| status.epoch == newest))
         .filter_map(|view| Some((view.info.name.as_str(), group_of(view, group)?)))
-        .filter(|(_, status)| status.role == "leader")
+        .filter(|(_, status)| status.is_leader())
         .max_by_key(|(_, status)| status.term)
 }
 
@@ -97,14 +98,14 @@ pub fn has_left(views: &[NodeView], info: &v1::NodeInfo) -> bool {
 /// Whether a node holds entries of an epoch that is over, and has not heard so.
 fn is_unfenced(views: &[NodeView], status: &v1::NodeStatus) -> bool {
     status.epoch < newest_epoch(views)
-        && status.standing == "member"
+        && status.standing() == Some(Standing::Member)
         && status.groups.iter().any(|group| group.last_index > 0)
 }
 
 /// The state to show for a node.
 pub fn state(views: &[NodeView], view: &NodeView) -> NodeState {
     match &view.status {
-        Ok(status) if status.standing == "fenced" => NodeState::Fenced,
+        Ok(status) if status.standing() == Some(Standing::Fenced) => NodeState::Fenced,
         Ok(status) if is_unfenced(views, status) => NodeState::NotFenced,
         Ok(_) => NodeState::Up,
         Err(_) if has_left(views, &view.info) => NodeState::NoMember,

@@ -228,7 +228,7 @@ fn settled_leader(seen: &[v1::NodeStatus], nodes: usize) -> Result<String, Strin
     if leader.is_empty() || groups.iter().any(|group| group.leader != leader) {
         return Err("they do not agree on a leader".to_owned());
     }
-    let leads = groups.iter().find(|group| group.role == "leader").ok_or("nobody says that it leads")?;
+    let leads = groups.iter().find(|group| group.is_leader()).ok_or("nobody says that it leads")?;
     for replica in &leads.replicas {
         let lag = leads.last_index.saturating_sub(replica.matched_index);
         if lag > LAG_MAX || replica.last_contact_ms.is_none_or(|ms| ms > CONTACT_MAX_MS) {

@@ -29,7 +29,7 @@ fn groups(statuses: &Statuses) -> impl Iterator<Item = &v1::GroupStatus> {
 fn by_leader(statuses: &Statuses) -> impl Iterator<Item = (u32, Option<&v1::ClassStatus>)> {
     let numbers: BTreeSet<u32> = groups(statuses).map(|group| group.group).collect();
     numbers.into_iter().map(|number| {
-        let leaders = groups(statuses).filter(|group| group.group == number && group.role == "leader");
+        let leaders = groups(statuses).filter(|group| group.group == number && group.is_leader());
         (number, leaders.max_by_key(|group| group.term).and_then(geo_of))
     })
 }
@@ -62,7 +62,7 @@ fn unheard_site(statuses: &Statuses) -> Option<String> {
             let mut far = group.replicas.iter().filter(|replica| !is_near(replica)).peekable();
             far.peek().is_some() && far.all(|replica| replica.last_contact_ms.is_none())
         };
-        let is_alone = node.groups.iter().filter(|group| group.role == "leader").any(hears_none);
+        let is_alone = node.groups.iter().filter(|group| group.is_leader()).any(hears_none);
         is_alone.then(|| {
             format!("class geo cannot be reached: no other site has answered the leader {}", node.node)
         })

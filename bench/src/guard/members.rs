@@ -56,7 +56,7 @@ impl Members {
     ) -> Result<(Self, v1::TopologyInfo)> {
         let client = connect(endpoints.to_vec(), options).context("--endpoints").context(WrongUsage)?;
         let mut info = client.topology().await.context("--endpoints: asking for the topology")?;
-        info.nodes.retain(|node| node.role != "former");
+        info.nodes.retain(|node| !node.is_former());
         let given = join_all(endpoints.iter().map(|endpoint| client.status(endpoint))).await;
         let given: Vec<_> =
             endpoints.iter().zip(given).filter_map(|(at, status)| Some((at, status.ok()?))).collect();

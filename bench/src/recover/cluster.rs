@@ -214,7 +214,7 @@ fn settled(
     if seen.len() < running {
         return Err(format!("{} of {running} nodes answer", seen.len()));
     }
-    let led = seen.iter().find(|(_, group)| group.role == "leader").ok_or("nobody says that it leads")?;
+    let led = seen.iter().find(|(_, group)| group.is_leader()).ok_or("nobody says that it leads")?;
     let (leader, leads) = (&led.0, &led.1);
     let rank = |name: &str| topology.node(name).map(|node| topology.leader_rank(GROUP, &node.zone));
     if let Some((better, _)) = seen.iter().find(|(name, _)| rank(name) < rank(leader)) {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 
 use super::cluster::{Cluster, Point};
@@ -189,7 +190,7 @@ pub(super) async fn start(cluster: &mut Cluster, node: &str, goal: Point) -> Res
 
 /// Whether a node with this status follows a leader and has applied everything up to `goal`.
 fn serves(status: &v1::GroupStatus, goal: Point) -> bool {
-    status.role == "follower"
+    status.role() == Some(GroupRole::Follower)
         && !status.leader.is_empty()
         && status.applied_index >= goal.last_index
         && status.entries >= goal.entries

@@ -126,7 +126,7 @@ fn active_after(history: &History, t: u64) -> BTreeSet<&str> {
             active.insert(seen.node.as_str());
         }
     }
-    let leaders = history.observations.iter().filter(|seen| seen.role == "leader" && seen.group == 0);
+    let leaders = history.observations.iter().filter(|seen| seen.is_leader() && seen.group == 0);
     active.extend(
         leaders.max_by_key(|seen| seen.term).filter(|seen| seen.t > t).map(|seen| seen.node.as_str()),
     );

@@ -2,6 +2,7 @@
 //! incarnation, whether it was restarted or not; its commit and applied indexes never fall between two starts.
 
 use std::collections::BTreeMap;
+use tercet_proto::roles::GroupRole;
 
 use super::{Evidence, Findings};
 
@@ -28,7 +29,7 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
     let mut leaders: BTreeMap<(u32, u64), &str> = BTreeMap::new();
     let mut marks = Marks::default();
     for seen in &evidence.history.observations {
-        if seen.role == "leader" {
+        if seen.is_leader() {
             let first = leaders.entry((seen.group, seen.term)).or_insert(&seen.node);
             if *first != seen.node {
                 findings.add(format!(
@@ -41,7 +42,7 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
         let since_start = (seen.node.as_str(), seen.incarnation, seen.start, seen.group);
         // A node that does not report its progress always reports 0. So does one whose group does not run, as right before the start that
         // follows a takeover.
-        let runs = !["stopped", "fenced", "quarantined"].contains(&seen.role.as_str());
+        let runs = !seen.role().is_some_and(GroupRole::is_halted);
         let said = [
             Some(("the term", always, seen.term)),
             Some(("the committed index", since_start, seen.committed)),

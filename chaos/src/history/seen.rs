@@ -1,6 +1,7 @@
 //! The answers of clients and nodes, as histories keep them.
 
 use std::collections::BTreeMap;
+use tercet_proto::roles::GroupRole;
 
 use serde::{Deserialize, Serialize};
 
@@ -114,6 +115,18 @@ pub struct Observation {
     /// The highest index that it has applied; 0: not reported.
     #[serde(default)]
     pub applied: u64,
+}
+
+impl Observation {
+    /// The node's role. None: the history has an unknown word.
+    pub fn role(&self) -> Option<GroupRole> {
+        GroupRole::parse(&self.role)
+    }
+
+    /// Whether the node said that it leads.
+    pub fn is_leader(&self) -> bool {
+        self.role() == Some(GroupRole::Leader)
+    }
 }
 
 /// A vote that a node has stored.

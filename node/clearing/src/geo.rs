@@ -98,7 +98,7 @@ pub(crate) fn request(
 /// Class geo, unless all voters are in one site.
 pub(crate) async fn strongest_class(client: &dyn Journals) -> Result<DurabilityClass, ClientError> {
     let nodes = client.topology().await?.nodes;
-    let mut sites = nodes.iter().filter(|node| node.role == "voter").map(|node| &node.site);
+    let mut sites = nodes.iter().filter(|node| node.is_voter()).map(|node| &node.site);
     let has_one_site = sites.next().is_none_or(|first| sites.all(|site| site == first));
     Ok(if has_one_site { DurabilityClass::City } else { DurabilityClass::Geo })
 }

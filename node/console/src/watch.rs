@@ -309,7 +309,7 @@ fn note(state: &mut State, node: &str, status: Result<v1::NodeStatus, String>, i
         let answered = cluster.views.iter().any(|view| view.info.name == node && view.status.is_ok());
         let since = Span { from: before.filter(|_| answered).unwrap_or(now), to: now };
         let leads = |group: &v1::GroupStatus| {
-            group.role == "leader"
+            group.is_leader()
                 && working_leader(&cluster.views, group.group).is_some_and(|(leader, _)| leader == node)
         };
         if status.groups.iter().any(leads) {

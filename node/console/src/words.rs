@@ -6,6 +6,7 @@
 pub(crate) mod events;
 pub(crate) mod reasons;
 
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 
 /// A language of the pages.
@@ -93,17 +94,16 @@ impl Lang {
     }
 
     /// A node's role in a group.
-    pub(crate) fn role(self, role: &str) -> &str {
+    pub(crate) fn role(self, role: GroupRole) -> &'static str {
         match role {
-            "leader" => self.t("Leader", "主节点"),
-            "follower" => self.t("Follower", "从节点"),
-            "candidate" => self.t("Candidate", "候选节点"),
-            "learner" => self.t("Learner", "学习节点"),
-            "stopped" => self.t("Stopped", "已停止"),
-            "removed" => self.t("Removed", "已移除"),
-            "quarantined" => self.t("Quarantined", "检疫修复中"),
-            "fenced" => self.t("Fenced", "已隔离"),
-            other => other,
+            GroupRole::Leader => self.t("Leader", "主节点"),
+            GroupRole::Follower => self.t("Follower", "从节点"),
+            GroupRole::Candidate => self.t("Candidate", "候选节点"),
+            GroupRole::Learner => self.t("Learner", "学习节点"),
+            GroupRole::Stopped => self.t("Stopped", "已停止"),
+            GroupRole::Removed => self.t("Removed", "已移除"),
+            GroupRole::Quarantined => self.t("Quarantined", "检疫修复中"),
+            GroupRole::Fenced => self.t("Fenced", "已隔离"),
         }
     }
 

@@ -173,14 +173,14 @@ fn without_strangers(views: &[NodeView]) -> Cow<'_, [NodeView]> {
 }
 
 fn finding(views: &[NodeView], groups: &[Group], view: &NodeView) -> Option<Finding> {
-    let (answers, should_vote) = (view.status.is_ok(), view.info.role == "voter");
+    let (answers, should_vote) = (view.status.is_ok(), view.info.is_voter());
     let is_stalled = view.status.as_ref().is_ok_and(|status| status.disk_stalled_ms > 0);
     let of_group = |group: &Group| {
         let member = group.member(view.info.id);
         let lacks_its_vote = should_vote && !member.is_some_and(|member| member.votes);
         match member.map(|member| member.state) {
             _ if group.leader.is_none() => {
-                (!answers && view.info.role != "former").then_some(Trouble::Unanswered)
+                (!answers && !view.info.is_former()).then_some(Trouble::Unanswered)
             }
             // A node whose disk has stalled cannot store its new leader's vote, and so does not answer it.
             Some(State::Silent) if is_stalled => Some(Trouble::TakesNoEntries),

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use tercet_proto::reason::Reason;
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
@@ -90,7 +91,7 @@ pub(crate) fn is_disputed(node: &v1::NodeStatus, group: u32) -> bool {
 /// How a node stands in a group by its own status, if it has to have applied the log through `goal`.
 #[must_use]
 pub fn own_state(node: &v1::NodeStatus, group: &v1::GroupStatus, goal: u64) -> State {
-    let is_stopped = matches!(group.role.as_str(), "stopped" | "quarantined" | "fenced");
+    let is_stopped = group.role().is_some_and(GroupRole::is_halted);
     if is_stopped || has_no_room(node) || is_disputed(node, group.group) {
         State::TakesNoEntries
     } else if group.copy.is_some() || group.applied_index < goal {

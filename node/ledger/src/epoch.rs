@@ -22,6 +22,7 @@ pub use record::{Contact, Loss, Record, Start, Survivor};
 
 use std::collections::BTreeSet;
 
+pub use tercet_proto::roles::Standing;
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
@@ -113,35 +114,6 @@ impl Epoch {
             std::cmp::Ordering::Greater => Relation::Later,
             std::cmp::Ordering::Equal if other.id == self.id => Relation::Same,
             std::cmp::Ordering::Equal => Relation::Forked,
-        }
-    }
-}
-
-/// A node's state in its epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// It takes part.
-    Member,
-    /// It has stopped for a takeover and waits for the record.
-    Pledged,
-    /// It has adopted the record of its epoch, but its logs may not be written yet.
-    Adopting,
-    /// A later epoch has begun without it.
-    Fenced,
-}
-
-impl Standing {
-    /// All states.
-    pub const ALL: [Self; 4] = [Self::Member, Self::Pledged, Self::Adopting, Self::Fenced];
-
-    /// The state's name.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Member => "member",
-            Self::Pledged => "pledged",
-            Self::Adopting => "adopting",
-            Self::Fenced => "fenced",
         }
     }
 }

@@ -9,6 +9,7 @@ mod topology;
 use std::collections::BTreeSet;
 
 use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNTS};
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 use tercet_storage::SegmentLog;
 
@@ -67,8 +68,12 @@ impl Node {
                 }
                 Standing::Held(held) => {
                     let status = quarantined_status(self.log(), group, held.why);
-                    let role = if epoch.standing == InEpoch::Fenced { "fenced" } else { "stopped" };
-                    groups.push(v1::GroupStatus { role: role.into(), ..status });
+                    let role = if epoch.standing == InEpoch::Fenced {
+                        GroupRole::Fenced
+                    } else {
+                        GroupRole::Stopped
+                    };
+                    groups.push(v1::GroupStatus { role: role.as_str().into(), ..status });
                 }
                 Standing::Quarantined(quarantine) => {
                     warnings.push(format!("group {group}: {}", quarantine.describe()));
@@ -278,7 +283,7 @@ fn quarantined_status(log: &SegmentLog, group: u32, message: String) -> v1::Grou
     let index = |point: Option<tercet_storage::LogPoint>| point.map_or(0, |point| point.index);
     v1::GroupStatus {
         group,
-        role: "quarantined".into(),
+        role: GroupRole::Quarantined.as_str().into(),
         term: state
             .vote
             .as_ref()

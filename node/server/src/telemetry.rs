@@ -96,7 +96,7 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
             |what: &str, value: u64| metrics.group.with_label_values(&[id.as_str(), what]).set(signed(value));
         set("term", status.term);
         set("leader_id", status.leader_id);
-        set("is_leader", u64::from(status.role == "leader"));
+        set("is_leader", u64::from(status.is_leader()));
         set("last_index", status.last_index);
         set("flushed_index", status.flushed_index);
         set("committed_index", status.committed_index);

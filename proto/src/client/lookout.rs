@@ -112,7 +112,7 @@ fn newest<'a>(statuses: impl Iterator<Item = &'a v1::NodeStatus>) -> Leaders {
     let mut leaders = Leaders::new();
     for status in statuses {
         for group in &status.groups {
-            let leader = if group.role == "leader" { status.node_id } else { 0 };
+            let leader = if group.is_leader() { status.node_id } else { 0 };
             let known = leaders.entry(group.group).or_default();
             *known = (*known).max((group.term, leader));
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use tercet_proto::roles::Standing;
 use tercet_proto::v1;
 
 use super::{Node, POLL, ProcessCluster, not_recovered};
@@ -43,8 +44,9 @@ fn lagging(
     goals: &mut Option<BTreeMap<u32, u64>>,
 ) -> Option<String> {
     let mut answered = Vec::new();
-    let is_fenced =
-        |status: &Option<v1::NodeStatus>| status.as_ref().is_some_and(|it| it.standing == "fenced");
+    let is_fenced = |status: &Option<v1::NodeStatus>| {
+        status.as_ref().is_some_and(|it| it.standing() == Some(Standing::Fenced))
+    };
     for (node, status) in nodes.iter().zip(statuses) {
         if node.process().left_behind && !is_fenced(status) {
             return Some(format!(

@@ -186,7 +186,7 @@ impl Recovery<'_> {
             let members = views
                 .iter()
                 .flat_map(|view| &view.status)
-                .filter(|status| status.standing != Standing::Fenced.as_str());
+                .filter(|status| status.standing() != Some(Standing::Fenced));
             if members.map(|status| status.epoch).collect::<BTreeSet<_>>().len() <= 1 {
                 return Ok(());
             }

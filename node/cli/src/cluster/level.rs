@@ -104,7 +104,7 @@ async fn raise_when_known(client: &Client, to: u32) -> Result<u32, ClientError> 
 }
 
 fn voters(topology: &v1::TopologyInfo) -> impl Iterator<Item = &v1::NodeInfo> {
-    topology.nodes.iter().filter(|node| node.role == "voter")
+    topology.nodes.iter().filter(|node| node.is_voter())
 }
 
 async fn show(args: ShowArgs) -> Result<(), Failure> {
@@ -130,7 +130,7 @@ async fn show(args: ShowArgs) -> Result<(), Failure> {
 pub(crate) fn advice(topology: &v1::TopologyInfo) -> Option<String> {
     // 0: not registered. A learner may be declared and never started.
     let counted =
-        topology.nodes.iter().filter(|node| node.speaks > 0 && node.role != "former" || node.role == "voter");
+        topology.nodes.iter().filter(|node| node.speaks > 0 && !node.is_former() || node.is_voter());
     let spoken = counted.map(|node| node.speaks).min()?;
     let level = topology.level;
     (level > 0 && spoken > level).then(|| {

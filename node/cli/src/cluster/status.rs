@@ -9,6 +9,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 use tercet_proto::views::{backup, group_of, state, steering, warnings};
 
@@ -165,7 +166,7 @@ fn group_cells(view: &NodeView, group: u32, leader_last: Option<u64>) -> Vec<Str
             status.applied_index.to_string(),
             // A fenced node's log is of another history.
             leader_last
-                .filter(|_| status.role != "fenced")
+                .filter(|_| status.role() != Some(GroupRole::Fenced))
                 .map_or_else(|| "-".to_owned(), |last| last.saturating_sub(status.last_index).to_string()),
         ],
         None => vec!["-".to_owned(); 6],

@@ -70,10 +70,8 @@ pub(crate) fn checks(
         mend: "free or add disk space",
     });
     // 0: it has not been heard since it was replaced. What it will speak is asked when it comes.
-    let speaks_less = topology
-        .nodes
-        .iter()
-        .filter(|node| node.role == "voter" && (1..topology.level).contains(&node.speaks));
+    let speaks_less =
+        topology.nodes.iter().filter(|node| node.is_voter() && (1..topology.level).contains(&node.speaks));
     let speaks_less = speaks_less.map(|node| format!("{} speaks level {}", node.name, node.speaks));
     checks.push(Check {
         what: "levels".into(),

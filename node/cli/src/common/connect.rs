@@ -121,8 +121,9 @@ pub(crate) async fn present_epoch(client: &Client) -> Result<(String, u64), Fail
     let asked =
         topology.nodes.iter().map(|node| async { client.status(&client.endpoint_of(node)).await.ok() });
     let answers = futures::future::join_all(asked).await.into_iter().flatten();
-    let belongs = [Standing::Member, Standing::Pledged].map(Standing::as_str);
-    let members = answers.filter(|status: &v1::NodeStatus| belongs.contains(&status.standing.as_str()));
+    let members = answers.filter(|status: &v1::NodeStatus| {
+        matches!(status.standing(), Some(Standing::Member | Standing::Pledged))
+    });
     // A node that has just joined does not know the cluster's id yet.
     let newest = members.max_by_key(|status| (status.epoch, !status.cluster_id.is_empty()));
     let newest = newest.ok_or_else(|| Failure::failed("no member of the cluster answers"))?;

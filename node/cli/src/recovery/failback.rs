@@ -274,7 +274,7 @@ async fn look(client: &Client, chosen: &[String]) -> Result<Option<Look>, Failur
     };
     let votes = |node: &v1::NodeInfo| groups.iter().any(|status| status.voter_ids.contains(&node.id));
     let is_wanted = |node: &&v1::NodeInfo| match chosen {
-        [] => node.role == "voter" || votes(node),
+        [] => node.is_voter() || votes(node),
         chosen => chosen.contains(&node.name) || votes(node),
     };
     let seats: Vec<Seat> = views.iter().map(|view| &view.info).filter(is_wanted).map(seat).collect();

@@ -2,6 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use serde_json::json;
+use tercet_proto::roles::Standing;
 use tercet_proto::v1;
 
 use crate::common::approvals::{ApprovalArgs, call};
@@ -247,7 +248,7 @@ fn describe(plan: &v1::TakeoverPlan, without: &[String]) -> String {
             plan.lost_epoch,
             utc(plan.lost_epoch_began_us)
         );
-    } else if plan.standing != "member" {
+    } else if plan.standing() != Some(Standing::Member) {
         text += &format!("the node is {}: go on with --resume\n", plan.standing);
     }
     for group in &plan.groups {

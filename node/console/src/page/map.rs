@@ -5,6 +5,7 @@
 use maud::{Markup, html};
 use tercet_health::State;
 use tercet_proto::money::format_count;
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
@@ -50,7 +51,7 @@ fn by_place<'a>(
 /// A voter that a takeover has left out stays on the map. One that was removed does not.
 pub(super) fn shown(views: &[NodeView]) -> Vec<&NodeView> {
     let is_shown =
-        |view: &&NodeView| view.info.role != "former" || views::state(views, view) != NodeState::NoMember;
+        |view: &&NodeView| !view.info.is_former() || views::state(views, view) != NodeState::NoMember;
     views.iter().filter(is_shown).collect()
 }
 
@@ -62,22 +63,24 @@ pub(super) fn standing<'a>(
     view: &'a NodeView,
 ) -> (Tone, &'a str) {
     let (lang, views) = (context.lang, &context.cluster.views);
-    let role = views::group_of(view, group).map_or("stopped", |status| status.role.as_str());
+    let status = views::group_of(view, group);
+    let role = status.map_or(Some(GroupRole::Stopped), v1::GroupStatus::role);
+    let word = role.map_or_else(|| status.map_or("", |status| &status.role), |role| lang.role(role));
     let leader = working_leader(views, group).map(|(name, _)| name);
     match (views::state(views, view), health.state(group, view)) {
         (NodeState::Unreachable, _) => (Tone::Bad, lang.t("Unreachable", "无法连接")),
         (NodeState::NotFenced, _) => (Tone::Bad, lang.t("Not fenced", "未隔离")),
-        (NodeState::Fenced, _) => (Tone::Warn, lang.role("fenced")),
+        (NodeState::Fenced, _) => (Tone::Warn, lang.role(GroupRole::Fenced)),
         (NodeState::NoMember, _) => (Tone::Warn, lang.t("No member", "非成员")),
-        _ if ["stopped", "quarantined"].contains(&role) => (Tone::Bad, lang.role(role)),
+        _ if matches!(role, Some(GroupRole::Stopped | GroupRole::Quarantined)) => (Tone::Bad, word),
         (_, Some(State::Silent)) => (Tone::Bad, lang.t("Cut off", "与主节点失联")),
         (_, Some(State::TakesNoEntries)) => (Tone::Warn, lang.t("Takes no entries", "暂停写入")),
         (_, Some(State::Behind(_))) => (Tone::Warn, lang.t("Behind", "日志落后")),
         _ if leader.is_none() && health.is_stopped(group) => (Tone::Warn, lang.t("No leader", "无主节点")),
-        _ if role == "leader" && leader.is_some_and(|name| name != view.info.name) => {
+        _ if role == Some(GroupRole::Leader) && leader.is_some_and(|name| name != view.info.name) => {
             (Tone::Warn, lang.t("Former leader", "原主节点"))
         }
-        _ => (Tone::Plain, lang.role(role)),
+        _ => (Tone::Plain, word),
     }
 }
 

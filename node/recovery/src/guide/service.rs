@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use tercet_ledger::epoch::{Epoch, Standing};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeView, steering};
 
@@ -71,11 +72,11 @@ fn has_majorities(views: &[NodeView], leader: &v1::NodeStatus) -> bool {
 fn survivor(views: &[NodeView]) -> Option<&NodeView> {
     let rank = |status: &v1::NodeStatus| {
         let has_logs = status.groups.iter().all(|group| group.last_index > 0 && group.copy.is_none());
-        let is_intact = status.groups.iter().all(|group| group.role != "quarantined");
+        let is_intact = status.groups.iter().all(|group| group.role() != Some(GroupRole::Quarantined));
         (
             has_logs,
             status.epoch,
-            status.standing == Standing::Pledged.as_str(),
+            status.standing() == Some(Standing::Pledged),
             is_intact,
             status.groups.first().map(|group| group.last_index),
         )
@@ -84,9 +85,8 @@ fn survivor(views: &[NodeView]) -> Option<&NodeView> {
 }
 
 async fn takeover(client: &dyn Control, survivor: &NodeView) -> Result<Takeover, Error> {
-    let has_begun = |status: &v1::NodeStatus| {
-        [Standing::Pledged, Standing::Adopting].map(Standing::as_str).contains(&status.standing.as_str())
-    };
+    let has_begun =
+        |status: &v1::NodeStatus| matches!(status.standing(), Some(Standing::Pledged | Standing::Adopting));
     if survivor.status.as_ref().is_ok_and(has_begun) {
         return Ok(Takeover::Begun);
     }
@@ -127,7 +127,7 @@ async fn takeover(client: &dyn Control, survivor: &NodeView) -> Result<Takeover,
 fn takes_part(view: &NodeView, leader: &v1::NodeStatus) -> bool {
     view.status
         .as_ref()
-        .is_ok_and(|status| status.epoch == leader.epoch && status.standing == Standing::Member.as_str())
+        .is_ok_and(|status| status.epoch == leader.epoch && status.standing() == Some(Standing::Member))
 }
 
 /// Whether a node answers, and is the leader of group 0 or one of its voters.
@@ -155,7 +155,7 @@ pub fn failback<'v>(views: &'v [NodeView], leader: &'v v1::NodeStatus) -> Option
     };
     // A voter has an old log if its machine was restored from a snapshot.
     let is_missing = |view: &&NodeView| {
-        view.info.role == "voter"
+        view.info.is_voter()
             && (has_old_log(view) || leaders().any(|group| !group.voter_ids.contains(&view.info.id)))
     };
     let missing: Vec<&NodeView> =

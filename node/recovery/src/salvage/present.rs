@@ -163,7 +163,7 @@ impl<'a> Present<'a> {
         let has_holes = |view: &&NodeView| {
             let mut groups = view.status.iter().flat_map(|status| &status.groups);
             groups.any(|group| {
-                group.role == "leader" && group.archive.as_ref().is_some_and(|archive| archive.holes > 0)
+                group.is_leader() && group.archive.as_ref().is_some_and(|archive| archive.holes > 0)
             })
         };
         let views = client.views().await?;

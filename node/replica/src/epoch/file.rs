@@ -71,7 +71,7 @@ pub fn read(dir: &Path, node_id: u64, incarnation: u64) -> Result<Option<State>,
             file.node_id, file.incarnation
         ));
     }
-    let standing = Standing::ALL.into_iter().find(|standing| standing.as_str() == file.standing);
+    let standing = Standing::parse(&file.standing);
     let id: Option<EpochId> = unhex(&file.id).and_then(|id| id.try_into().ok());
     let record = |digits: &str| match unhex(digits) {
         None => Err(damaged("record")),

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a node is never gone only because the drill does not reach it.
 
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 use tercet_proto::views::{group_of, newest_epoch};
 
@@ -58,7 +59,10 @@ fn contact(views: &[NodeView], group: u32, node: &v1::NodeInfo) -> Contact {
 
 /// Whether a node has lately known a leader with a majority. A group that does not run counts no time.
 fn is_led(status: &v1::GroupStatus) -> bool {
-    let runs = matches!(status.role.as_str(), "leader" | "follower" | "candidate" | "learner");
+    let runs = matches!(
+        status.role(),
+        Some(GroupRole::Leader | GroupRole::Follower | GroupRole::Candidate | GroupRole::Learner)
+    );
     runs && status.without_quorum_ms < UNHEARD_MS
 }
 

@@ -62,11 +62,11 @@ fn left_out<'v>(views: &'v [NodeView], site: &str) -> Result<Vec<&'v str>, Failu
             || view
                 .status
                 .as_ref()
-                .is_ok_and(|status| status.epoch == epoch && status.standing != Standing::Fenced.as_str())
+                .is_ok_and(|status| status.epoch == epoch && status.standing() != Some(Standing::Fenced))
     };
     let nodes: Vec<&str> = views
         .iter()
-        .filter(|view| view.info.site == site && view.info.role != "former" && !is_present(view))
+        .filter(|view| view.info.site == site && !view.info.is_former() && !is_present(view))
         .map(|view| view.info.name.as_str())
         .collect();
     if nodes.is_empty() {

@@ -139,8 +139,7 @@ impl Nodes {
         if let Ok(Ok(topology)) =
             self.runtime.block_on(Box::pin(async { timeout(BRIEF, self.client.topology()).await }))
         {
-            let members =
-                topology.nodes.iter().filter(|node| node.role != "former" && !node.client.is_empty());
+            let members = topology.nodes.iter().filter(|node| !node.is_former() && !node.client.is_empty());
             let endpoints = members.map(|node| self.client.endpoint_of(node));
             self.others = endpoints.filter(|endpoint| !self.named.contains(endpoint)).collect();
         }

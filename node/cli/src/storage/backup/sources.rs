@@ -38,7 +38,7 @@ pub(super) fn members(answers: &[Answer]) -> Vec<&Answer> {
     let epoch = own().map(|answer| answer.status.epoch).max();
     let mut members: Vec<_> = own()
         .filter(|answer| {
-            Some(answer.status.epoch) == epoch && answer.status.standing == Standing::Member.as_str()
+            Some(answer.status.epoch) == epoch && answer.status.standing() == Some(Standing::Member)
         })
         .collect();
     // A node may have answered at two addresses.
@@ -52,7 +52,7 @@ pub(super) fn sources(members: &[&Answer], group: u32) -> Sources {
         .iter()
         .filter_map(|answer| Some((*answer, answer.status.groups.iter().find(|of| of.group == group)?)))
         .collect();
-    let leads = |of: &v1::GroupStatus| of.role == "leader";
+    let leads = |of: &v1::GroupStatus| of.is_leader();
     let leader = replicas.iter().map(|(_, of)| *of).filter(|of| leads(of)).max_by_key(|of| of.term);
     let reach = leader.and_then(|leader| {
         let follows = |(answer, of): &&(&Answer, &v1::GroupStatus)| {

@@ -65,7 +65,7 @@ async fn clocks(client: &Client) -> Vec<i64> {
         })
     };
     let nodes = client.topology().await.into_iter().flat_map(|topology| topology.nodes);
-    let nodes = nodes.filter(|node| node.role != "former" && !node.client.is_empty());
+    let nodes = nodes.filter(|node| !node.is_former() && !node.client.is_empty());
     futures::future::join_all(nodes.map(of)).await.into_iter().flatten().collect()
 }
 

@@ -2,6 +2,7 @@
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
+use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 
 use super::Group;
@@ -16,18 +17,18 @@ impl Group {
         let log = self.params.log.state(self.params.group);
         let index_of = |id: Option<LogId>| id.map_or(0, |id| id.index);
         let (role, message) = match &metrics.running_state {
-            Ok(()) => (role_name(metrics.state), self.half_way().unwrap_or_default()),
-            Err(fatal) => ("stopped", fatal.to_string()),
+            Ok(()) => (role_of(metrics.state), self.half_way().unwrap_or_default()),
+            Err(fatal) => (GroupRole::Stopped, fatal.to_string()),
         };
         // A reported term never falls, so it has to be durable. openraft's metrics may be ahead of it or behind it, and the leader
         // that they name is then that of another term.
         let term = self.store.durable_term();
         let is_changing = term != metrics.current_term;
-        let role = if is_changing && role == "leader" { "follower" } else { role };
-        let role = if self.is_removed() && !self.is_joining() { "removed" } else { role };
+        let role = if is_changing && role == GroupRole::Leader { GroupRole::Follower } else { role };
+        let role = if self.is_removed() && !self.is_joining() { GroupRole::Removed } else { role };
         let without_quorum = self.without_quorum();
         // A leader that has been silent for long is not reported as the leader.
-        let is_led = role == "leader" || self.quorum_lost().is_none();
+        let is_led = role == GroupRole::Leader || self.quorum_lost().is_none();
         let classes = self.class_statuses();
         let ledger = self.state.ledger();
         let placed = self.gate.placed().known;
@@ -47,7 +48,7 @@ impl Group {
             copy: None,
             geo_regime: self.gate.policy().as_str().into(),
             group: self.params.group,
-            role: role.into(),
+            role: role.as_str().into(),
             term,
             leader_id: metrics.current_leader.filter(|_| !is_changing && is_led).unwrap_or(0),
             alone: self.params.is_alone && ledger.is_alone(),
@@ -82,12 +83,12 @@ impl Group {
     }
 }
 
-fn role_name(state: ServerState) -> &'static str {
+fn role_of(state: ServerState) -> GroupRole {
     match state {
-        ServerState::Leader => "leader",
-        ServerState::Follower => "follower",
-        ServerState::Candidate => "candidate",
-        ServerState::Learner => "learner",
-        _ => "stopped",
+        ServerState::Leader => GroupRole::Leader,
+        ServerState::Follower => GroupRole::Follower,
+        ServerState::Candidate => GroupRole::Candidate,
+        ServerState::Learner => GroupRole::Learner,
+        _ => GroupRole::Stopped,
     }
 }

@@ -55,7 +55,7 @@ impl Members {
         let members = views.iter().filter(|view| is_member(&views, group, view.info.id)).map(|view| Member {
             name: view.info.name.clone(),
             endpoint: client.endpoint_of(&view.info),
-            is_voter: voters.map_or(view.info.role == "voter", |voters| voters.contains(&view.info.id)),
+            is_voter: voters.map_or(view.info.is_voter(), |voters| voters.contains(&view.info.id)),
             is_expected: view.status.is_ok() || voters.is_none(),
             answer: Err(String::new()),
         });
