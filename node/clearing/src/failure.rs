@@ -82,7 +82,7 @@ impl From<ClientError> for Failure {
             ClientError::InvalidEndpoint { .. } => Self::input(error.to_string()),
             ClientError::Unreachable { message, .. } => {
                 // What a client without TLS hears from a node that speaks it.
-                let advice = if message.contains("h2 protocol error") {
+                let advice = if error.is_tls_mismatch() || message.contains("h2 protocol error") {
                     "if the nodes speak TLS, --certs or TERCET_CERTS name this client's certificates"
                 } else if closed_local_port(message).is_some() {
                     "`tercet dev` starts a cluster on this machine, and --endpoint, TERCET_ENDPOINT or a context name other nodes to ask"

@@ -3,6 +3,7 @@
 use tonic::Code;
 
 use crate::refusal::Refusal;
+use crate::tls::Mismatch;
 
 /// Why a call has failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -55,6 +56,12 @@ impl ClientError {
             Self::Refused(_) | Self::Unreachable { .. } | Self::InvalidEndpoint { .. } => true,
             Self::Unknown { .. } | Self::Unexpected { .. } => false,
         }
+    }
+
+    /// Whether no node was reached because only one side speaks TLS.
+    pub fn is_tls_mismatch(&self) -> bool {
+        let Self::Unreachable { message, .. } = self else { return false };
+        [Mismatch::NoCertificates, Mismatch::NoTls].iter().any(|why| message.contains(&why.to_string()))
     }
 
     /// The refusal, if it is one.

@@ -402,7 +402,7 @@ fn ensure_valid(own: &Subject, link: &Link<'_>, now_s: i64) -> Result<(), String
     let (what, name) = (link.title(), &own.name);
     if now_s >= link.not_after_s() {
         let since = ago(now_s - link.not_after_s());
-        return Err(format!("{what} of {name} expired {since} ago: make a new one with `tercet certs`"));
+        return Err(format!("{what} of {name} expired {since} ago: replace it with a new one"));
     }
     if now_s < link.not_before_s() {
         let until = ago(link.not_before_s() - now_s);

@@ -26,13 +26,9 @@ fn failed(why: impl Into<String>) -> io::Error {
 /// One side speaks TLS, and the other does not.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum Mismatch {
-    #[error(
-        "the node speaks TLS, and this client has no certificates: give --certs DIR, or set TERCET_CERTS"
-    )]
+    #[error("the node speaks TLS, and this client has no certificates")]
     NoCertificates,
-    #[error(
-        "the other side does not speak TLS: either it needs --certs, or this side must leave out --certs and TERCET_CERTS"
-    )]
+    #[error("the other side does not speak TLS, and this side has certificates")]
     NoTls,
 }
 

@@ -146,7 +146,7 @@ async fn a_client_hears_when_only_one_side_speaks_tls() {
     secured.start_node("a1").await;
     plain.start_node("a1").await;
     for (at, certs, said) in [
-        (secured.address("a1"), None, "give --certs"),
+        (secured.address("a1"), None, "this client has no certificates"),
         (plain.topology.nodes[0].client.clone(), Some(secured.certs("svc/a")), "does not speak TLS"),
     ] {
         let options =
@@ -157,6 +157,7 @@ async fn a_client_hears_when_only_one_side_speaks_tls() {
             matches!(&heard, Err(ClientError::Unreachable { message, .. }) if message.contains(said)),
             "{heard:?}"
         );
+        assert!(heard.is_err_and(|error| error.is_tls_mismatch()));
     }
     secured.stop().await;
     plain.stop().await;

@@ -64,7 +64,7 @@ def _flaw(pem: bytes) -> str | None:
     not_before, not_after = (_time(content) for _, content in _elements(fields[3]))
     now = datetime.now(timezone.utc)
     if now > not_after:
-        return f"it has expired at {not_after.isoformat()}: make a new one with `tercet certs`"
+        return f"it has expired at {not_after.isoformat()}: replace it with a new one"
     if now < not_before:
         return f"it is valid only from {not_before.isoformat()}: check this machine's clock"
     algorithm = _elements(fields[5])[0][1]

@@ -143,7 +143,7 @@ public final class Certificates {
     Instant notBefore = chain[0].getNotBefore().toInstant();
     Instant notAfter = chain[0].getNotAfter().toInstant();
     if (Instant.now().isAfter(notAfter)) {
-      return origin + ": it has expired at " + notAfter + ": make a new one with `tercet certs`";
+      return origin + ": it has expired at " + notAfter + ": replace it with a new one";
     }
     return Instant.now().isBefore(notBefore) ? origin + ": it is valid only from " + notBefore + ": check this machine's clock" : null;
   }
