@@ -9,6 +9,7 @@
 //! - A stream of entries has no gap and no repetition, however often it had to be reopened, and never switches to another history:
 //!   after a takeover it may end with HISTORY_FORKED.
 //! - After a takeover of a lost city, answers from its nodes do not count while these have not heard of the takeover.
+//! - A cluster below level 5 gets no call of the service `Ledger`: the client refuses these as LEVEL_REFUSED.
 //!
 //! Where requests go: to the leader if an answer has named one (`tercet-leader-id`, `tercet-leader`), otherwise to the endpoints in
 //! turn. A failed endpoint is not used for half a second. So a dead leader that followers still name costs one attempt, and not
@@ -23,6 +24,7 @@ mod backup;
 mod combine;
 mod days;
 mod error;
+mod level;
 mod listing;
 mod lookout;
 mod operator;
@@ -58,6 +60,7 @@ use crate::v1;
 use crate::v1::admin_client::AdminClient;
 use crate::v1::ledger_client::LedgerClient;
 use combine::Lanes;
+use level::LevelGuard;
 use lookout::Lookout;
 use router::{Prefer, Router};
 use run::Call;
@@ -89,6 +92,7 @@ struct Shared {
     router: Router,
     lookout: Lookout,
     lanes: Lanes,
+    level: LevelGuard,
     /// Every open stream of an appender holds a clone.
     streams: Arc<()>,
     /// The highest epoch in any answer. An answer of an earlier epoch does not come from the cluster that continues.
@@ -107,8 +111,9 @@ impl Client {
         let router = Router::new(endpoints, &options)?;
         let (lookout, epoch) = (Lookout::default(), AtomicU64::new(0));
         let (lanes, streams, on_retry) = (Lanes::default(), Arc::new(()), OnceLock::new());
-        let resent_writes = AtomicU64::new(0);
-        let shared = Shared { options, router, lookout, lanes, streams, epoch, on_retry, resent_writes };
+        let (level, resent_writes) = (LevelGuard::default(), AtomicU64::new(0));
+        let shared =
+            Shared { options, router, lookout, lanes, level, streams, epoch, on_retry, resent_writes };
         Ok(Self { shared: Arc::new(shared), approval: None, combines: true })
     }
 
@@ -149,7 +154,7 @@ impl Client {
         &self,
         request: v1::CreateJournalRequest,
     ) -> Result<v1::Journal, ClientError> {
-        let call = Call::write(None);
+        let call = Call::write(None).of_ledger();
         self.run(
             call,
             request,
@@ -195,7 +200,7 @@ impl Client {
                 consistency: consistency.into(),
                 group: None,
             };
-            let call = Call::read(None, Prefer::for_consistency(consistency));
+            let call = Call::read(None, Prefer::for_consistency(consistency)).of_ledger();
             let page =
                 self.run(call, request, |channel, request| async move {
                     ledger(channel).list_journals(request).await
@@ -258,7 +263,7 @@ impl Client {
 
     /// Like [`Client::read`], followed by new entries as they are appended, until the stream is dropped.
     ///
-    /// With class `geo` in the request, both show only what every site holds, and end with LEVEL_REFUSED at a node that is too old for that.
+    /// With class `geo` in the request, both show only what every site holds.
     pub fn tail(&self, request: v1::TailRequest) -> EntryStream {
         stream::one_by_one(self.tail_chunks(request))
     }

@@ -46,8 +46,6 @@ const GATHERING_TURNS: usize = 8;
 const JOURNALS_MAX: usize = 4_096;
 /// How long requests go alone after a node has shown that it does not take them together.
 const PAUSE: Duration = Duration::from_secs(5);
-/// The same while a new cluster raises its level.
-const PAUSE_RECOVERING: Duration = Duration::from_secs(1);
 /// The same for a node whose access table does not know the method. It writes each such call into its audit log.
 const PAUSE_DENIED: Duration = Duration::from_secs(60);
 
@@ -163,7 +161,11 @@ impl Client {
     ) -> ControlFlow<v1::AppendResponse, Alone> {
         let (now, encoded) = (Instant::now(), Encoded::new(&request));
         let (deadline, bytes) = (now + self.shared.options.deadline, encoded.encoded_len());
-        let combines = self.combines && self.approval.is_none() && is_quick(&request, bytes);
+        // A request that goes alone checks the level.
+        let combines = self.combines
+            && self.shared.level.has_passed()
+            && self.approval.is_none()
+            && is_quick(&request, bytes);
         let lane = if combines { self.shared.lanes.lane_of(&request, now) } else { None };
         let v1::AppendRequest { journal, entries, brief_receipts, .. } = request;
         let asked = Asked::new(entries, brief_receipts);
@@ -353,7 +355,6 @@ fn judge(failure: Failure) -> (Option<Failure>, Option<Duration>) {
         Failure::Refused(refusal, _) if refusal.reason.outcome() == Outcome::Definite => {
             let pause = match refusal.reason {
                 Reason::MethodUnknown | Reason::LevelRefused => Some(PAUSE),
-                Reason::Recovering => Some(PAUSE_RECOVERING),
                 Reason::PermissionDenied => Some(PAUSE_DENIED),
                 _ => None,
             };
@@ -389,7 +390,7 @@ mod tests {
         let cases = [
             (refused(Reason::MethodUnknown), false, Some(PAUSE)),
             (refused(Reason::LevelRefused), false, Some(PAUSE)),
-            (refused(Reason::Recovering), false, Some(PAUSE_RECOVERING)),
+            (refused(Reason::Recovering), false, None),
             (refused(Reason::PermissionDenied), false, Some(PAUSE_DENIED)),
             (refused(Reason::RequestTooLarge), false, None),
             (refused(Reason::OutcomeUnknown), true, None),

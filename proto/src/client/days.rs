@@ -3,7 +3,6 @@
 //! Invariants: an answer is complete, because a stream that breaks off is begun again; waiting for a day file does not count against the
 //! client's deadline.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use prost::Message;
@@ -14,11 +13,9 @@ use super::attempt::{self, Failure};
 use super::router::Prefer;
 use super::run::{Call, only_attempt};
 use super::{Client, ClientError, Listing, ledger};
-use crate::limits::MAX_FIND_REFERENCES;
 use crate::reason::Reason;
 use crate::refusal::Refusal;
 use crate::v1;
-use crate::v1::entry::Kind;
 
 /// Is told each DAY_NOT_READY while a call waits for a day file. The message says how far the node is.
 pub type Progress<'a> = &'a (dyn Fn(&Refusal) + Sync);
@@ -57,18 +54,6 @@ where
         }
         tokio::time::sleep(PAUSE).await;
     }
-}
-
-/// The entry's key, if it is a booked hold.
-fn hold_key(stored: &v1::StoredEntry) -> Option<String> {
-    let entry = stored.entry.as_ref()?;
-    (entry.kind() == Kind::Hold && stored.refused.is_none()).then(|| entry.key.clone())
-}
-
-/// Whether an entry is a POST or VOID of one of these holds.
-fn resolves(stored: &v1::StoredEntry, holds: &BTreeSet<String>) -> bool {
-    let entry = stored.entry.as_ref().filter(|entry| matches!(entry.kind(), Kind::Post | Kind::Void));
-    entry.and_then(|entry| entry.link.as_ref()).is_some_and(|link| holds.contains(&link.key))
 }
 
 impl Client {
@@ -136,72 +121,24 @@ impl Client {
         when_ready(progress, || self.collect(call, request, send, add)).await
     }
 
-    /// The entries that have one of some references. `follow_holds` also works with a node that does not know it, through further calls.
+    /// The entries that have one of some references.
     pub async fn find_entries(
         &self,
         request: &v1::FindEntriesRequest,
         progress: Progress<'_>,
     ) -> Result<Found, ClientError> {
-        let answer = self.search(request, progress).await?;
-        let mut found = Found { period: answer.period.unwrap_or_default(), entries: answer.entries };
-        if request.follow_holds && !answer.follow_holds {
-            Box::pin(self.follow_holds(request, &mut found, progress)).await?;
-        }
-        Ok(found)
-    }
-
-    async fn search(
-        &self,
-        request: &v1::FindEntriesRequest,
-        progress: Progress<'_>,
-    ) -> Result<v1::FindEntriesResponse, ClientError> {
         let call = Call::read(Some(&request.journal), Prefer::for_consistency(request.consistency()));
         let send = |channel, request| async move { ledger(channel).find_entries(request).await };
-        let add = |whole: &mut v1::FindEntriesResponse, part: v1::FindEntriesResponse| {
-            whole.period = whole.period.take().or(part.period);
+        let add = |whole: &mut Found, part: v1::FindEntriesResponse| {
+            if let Some(period) = part.period {
+                whole.period = period;
+            }
             whole.entries.extend(part.entries);
-            whole.follow_holds |= part.follow_holds;
         };
         when_ready(progress, || self.collect(call, request, send, add)).await
     }
 
-    /// Adds what a node that obeys `follow_holds` would have sent. The result ends at the lowest seq that all searches have reached.
-    async fn follow_holds(
-        &self,
-        request: &v1::FindEntriesRequest,
-        found: &mut Found,
-        progress: Progress<'_>,
-    ) -> Result<(), ClientError> {
-        let Found { period, entries } = found;
-        let holds: BTreeSet<String> = entries.iter().filter_map(hold_key).collect();
-        let keys: Vec<String> = holds.iter().cloned().collect();
-        for keys in keys.chunks(MAX_FIND_REFERENCES) {
-            let by_key = v1::FindEntriesRequest {
-                references: keys.to_vec(),
-                from_date: period.from_date.clone(),
-                to_date: period.to_date.clone(),
-                follow_holds: false,
-                ..request.clone()
-            };
-            let linked = self.search(&by_key, progress).await?;
-            if let Some(earlier) = linked.period.filter(|other| other.as_of_seq < period.as_of_seq) {
-                *period = earlier;
-            }
-            entries.extend(linked.entries.into_iter().filter(|stored| resolves(stored, &holds)));
-        }
-        entries.retain(|stored| stored.seq <= period.as_of_seq);
-        entries.sort_by(|a, b| (&a.accounting_date, a.seq).cmp(&(&b.accounting_date, b.seq)));
-        entries.dedup_by_key(|stored| stored.seq);
-        for stored in entries {
-            let Some(key) = hold_key(stored) else { continue };
-            let (journal, by) = (request.journal.clone(), Some(v1::get_entry_request::By::Key(key)));
-            let asked = v1::GetEntryRequest { journal, by, consistency: request.consistency };
-            stored.fate = self.get_entry(asked).await?.fate;
-        }
-        Ok(())
-    }
-
-    /// All balances of a journal, as of one seq. Below level 2 that may not be possible; the listing says whether it was.
+    /// All balances of a journal, as of one seq.
     pub async fn balances_at_one_seq(
         &self,
         journal: &str,
@@ -214,14 +151,7 @@ impl Client {
         let add = |whole: &mut Listing<v1::Balance>, page: v1::GetBalancesResponse| {
             whole.push_page(page.as_of_seq, page.balances);
         };
-        match self.collect(call, &request, send, add).await {
-            Err(ClientError::Refused(refusal))
-                if matches!(refusal.reason, Reason::LevelRefused | Reason::MethodUnknown) =>
-            {
-                self.balance_pages(journal, None, consistency).await
-            }
-            ended => ended,
-        }
+        self.collect(call, &request, send, add).await
     }
 
     /// Adds up the messages of a stream. After the first break there is the client's deadline for breaking again.

@@ -57,17 +57,7 @@ impl Client {
         journal: &str,
         account: Option<&str>,
     ) -> Result<Listing<v1::Balance>, ClientError> {
-        self.balance_pages(journal, account, v1::Consistency::Linearizable).await
-    }
-
-    pub(super) async fn balance_pages(
-        &self,
-        journal: &str,
-        account: Option<&str>,
-        consistency: v1::Consistency,
-    ) -> Result<Listing<v1::Balance>, ClientError> {
         let mut request = v1::GetBalancesRequest {
-            consistency: consistency.into(),
             journal: journal.to_owned(),
             account: account.unwrap_or_default().to_owned(),
             page_size: MAX_BALANCE_PAGE,

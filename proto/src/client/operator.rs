@@ -129,7 +129,7 @@ impl Client {
         .await
     }
 
-    /// The histories that takeovers and restores have abandoned. LEVEL_REFUSED below level 4.
+    /// The histories that takeovers and restores have abandoned.
     #[doc(hidden)]
     pub async fn recovery(&self) -> Result<v1::Recovery, ClientError> {
         self.recovery_with(v1::GetRecoveryRequest::default()).await

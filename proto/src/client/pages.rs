@@ -33,12 +33,12 @@ impl Client {
         &self,
         request: &v1::ListJournalsRequest,
     ) -> Result<v1::ListJournalsResponse, ClientError> {
-        let call = Call::read(None, Prefer::for_consistency(request.consistency()));
+        let call = Call::read(None, Prefer::for_consistency(request.consistency())).of_ledger();
         let send = |channel, request| async move { ledger(channel).list_journals(request).await };
         self.run(call, request.clone(), send).await
     }
 
-    /// The closed sessions that are not settled, oldest first. Needs level 4.
+    /// The closed sessions that are not settled, oldest first.
     pub async fn unsettled_sessions(&self, journal: &str) -> Result<Vec<v1::UnsettledSession>, ClientError> {
         let (mut request, mut sessions) =
             (v1::ListSessionsRequest { journal: journal.to_owned(), ..Default::default() }, Vec::new());
@@ -53,7 +53,7 @@ impl Client {
         }
     }
 
-    /// The nets, the entries and the risks of a session's settlement in one currency. Needs level 4.
+    /// The nets, the entries and the risks of a session's settlement in one currency.
     pub async fn plan_settlement(
         &self,
         request: &v1::PlanSettlementRequest,

@@ -28,7 +28,7 @@ impl v1::GetRangeRequest {
 }
 
 impl Client {
-    /// The seqs of the entries that were recorded in a span of time. Needs level 5.
+    /// The seqs of the entries that were recorded in a span of time.
     pub async fn get_range(
         &self,
         request: &v1::GetRangeRequest,
@@ -37,7 +37,7 @@ impl Client {
         self.run(read_of(&request.journal, request.consistency()), request.clone(), send).await
     }
 
-    /// The entries that were recorded in a span of time. Needs level 5.
+    /// The entries that were recorded in a span of time.
     pub async fn read_by_time(
         &self,
         request: &v1::GetRangeRequest,

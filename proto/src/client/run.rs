@@ -11,17 +11,16 @@ use tonic::{Request, Response, Status};
 use super::attempt::{self, Failure, Hint};
 use super::backoff::Backoff;
 use super::router::Prefer;
-use super::{APPROVAL_METADATA, APPROVAL_USE_METADATA, Client, ClientError, EPOCH_METADATA, admin};
+use super::{APPROVAL_METADATA, APPROVAL_USE_METADATA, Client, ClientError, EPOCH_METADATA};
 use crate::limits::time_for;
 use crate::reason::{Outcome, Reason};
 use crate::refusal::Refusal;
-use crate::v1;
 
 /// How many times in a row a newly named leader is asked without a pause. Two nodes that each name the other must not cause a busy
 /// loop.
 const MAX_JUMPS: u32 = 3;
-/// Time limit for getting the topology, which only makes later calls faster.
-const TOPOLOGY_LIMIT: Duration = Duration::from_secs(2);
+/// Time limit for getting the topology, which a node answers without asking others.
+pub(super) const TOPOLOGY_LIMIT: Duration = Duration::from_secs(2);
 
 /// The properties of a call.
 #[derive(Debug, Clone, Copy)]
@@ -30,22 +29,29 @@ pub(super) struct Call<'a> {
     prefer: Prefer,
     writes: bool,
     streams: bool,
+    /// Whether it is a call of the service `Ledger`, as each one that names a journal is.
+    needs_level: bool,
 }
 
 impl<'a> Call<'a> {
     /// A call that may change something.
     pub(super) fn write(journal: Option<&'a str>) -> Self {
-        Self { journal, prefer: Prefer::Leader, writes: true, streams: false }
+        Self { journal, prefer: Prefer::Leader, writes: true, streams: false, needs_level: journal.is_some() }
     }
 
     /// A call that changes nothing.
     pub(super) fn read(journal: Option<&'a str>, prefer: Prefer) -> Self {
-        Self { journal, prefer, writes: false, streams: false }
+        Self { journal, prefer, writes: false, streams: false, needs_level: journal.is_some() }
     }
 
     /// A call whose answer is a stream. The time limit of an attempt then applies only to the beginning of the stream.
     pub(super) fn streaming(self) -> Self {
         Self { streams: true, ..self }
+    }
+
+    /// A call of the service `Ledger` that names no existing journal.
+    pub(super) fn of_ledger(self) -> Self {
+        Self { needs_level: true, ..self }
     }
 
     /// The call for the next attempt. Any node can read a journal, and each has limits of its own, so a full leader is not insisted on.
@@ -194,10 +200,13 @@ impl Client {
             if account.lost {
                 self.shared.resent_writes.fetch_add(1, Ordering::Relaxed);
             }
+            let mut writes = call.writes;
             let (endpoint, failure) = if let Some(failed) = failed.take() {
                 *failed
+            } else if let Err(unsent) = self.prepare(call, deadline).await {
+                writes = false;
+                *unsent
             } else {
-                self.learn_topology(deadline).await;
                 let now = Instant::now();
                 let endpoint = self.shared.router.choose(call.journal, call.prefer, now);
                 let limit = patience.min(deadline.saturating_duration_since(now));
@@ -211,7 +220,7 @@ impl Client {
             let jump = self.route_after(call, &endpoint, &failure);
             call = call.after(&failure);
             tracing::debug!(%endpoint, attempt = account.attempts, failure = %failure.text(), "attempt failed");
-            if let Some(error) = account.note(&endpoint, failure, call.writes) {
+            if let Some(error) = account.note(&endpoint, failure, writes) {
                 return Err(error);
             }
             let is_mismatched = |endpoint: &String| account.mismatched.contains_key(endpoint);
@@ -252,7 +261,17 @@ impl Client {
         Req: Message,
         Fut: Future<Output = Result<Response<Resp>, Status>>,
     {
-        let endpoint = self.shared.router.choose(call.journal, call.prefer, Instant::now());
+        let deadline = Instant::now() + limit;
+        if self.lacks_level(call)
+            && let Err(unsent) = Box::pin(self.check_level(deadline)).await
+        {
+            let (endpoint, failure) = *unsent;
+            self.route_after(call, &endpoint, &failure);
+            return Err(only_attempt(&endpoint, failure, false));
+        }
+        let now = Instant::now();
+        let endpoint = self.shared.router.choose(call.journal, call.prefer, now);
+        let limit = deadline.saturating_duration_since(now);
         let failure = match self.attempt(call, &endpoint, request, limit, &send).await? {
             Ok(response) => return Ok(response),
             Err(failure) => failure,
@@ -352,28 +371,29 @@ impl Client {
         }
     }
 
-    /// Gets the topology if it is not known yet, so that later calls can use more nodes than the given endpoints.
-    async fn learn_topology(&self, deadline: Instant) {
-        let router = &self.shared.router;
-        let now = Instant::now();
-        if !router.topology_due(now) {
-            return;
+    fn lacks_level(&self, call: Call<'_>) -> bool {
+        call.needs_level && !self.shared.level.has_passed()
+    }
+
+    /// Gets what an attempt needs of the topology. The rare steps are boxed, so that other calls do not carry their size.
+    async fn prepare(&self, call: Call<'_>, deadline: Instant) -> Result<(), Box<(String, Failure)>> {
+        if self.lacks_level(call) {
+            return Box::pin(self.check_level(deadline)).await;
         }
+        if self.shared.router.topology_due(Instant::now()) {
+            Box::pin(self.learn_topology(deadline)).await;
+        }
+        Ok(())
+    }
+
+    /// Lets later calls use more nodes than the given endpoints. After a failure, the router says when to try again.
+    async fn learn_topology(&self, deadline: Instant) {
+        let (router, now) = (&self.shared.router, Instant::now());
         let endpoint = router.choose(None, Prefer::Any, now);
-        let Ok(channel) = router.channel(&endpoint) else { return };
         let limit = TOPOLOGY_LIMIT.min(deadline.saturating_duration_since(now));
-        let mut client = admin(channel);
-        let asking = client.get_topology(Request::new(v1::GetTopologyRequest {}));
-        match attempt::bounded(limit, asking).await {
-            Ok((topology, _)) => router.learned(&topology),
-            Err(Failure::NotSent(_)) => {
-                router.failed(&endpoint, Instant::now());
-                router.not_learned();
-            }
-            // A server without the Admin service has no topology to offer.
-            Err(Failure::Unexpected(..)) => router.learned(&v1::TopologyInfo::default()),
-            // Retried after a while.
-            Err(Failure::Refused(..) | Failure::Mismatch(_) | Failure::Lost(_)) => {}
+        if let Err(Failure::NotSent(_)) = self.ask_topology(&endpoint, limit).await {
+            router.failed(&endpoint, Instant::now());
+            router.not_learned();
         }
     }
 

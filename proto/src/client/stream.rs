@@ -3,7 +3,7 @@
 //! Invariant: the sequence numbers of the returned entries are consecutive. If a call breaks off, another one begins at the next
 //! number, at another node if necessary. An answer with a gap ends the stream with an error. Each call contains the chain hash of
 //! the entry before, so a stream never switches to another history. Each call also contains the class. With class `geo`, no entry is
-//! returned from a message that does not echo it.
+//! returned from a message of another class.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -17,7 +17,6 @@ use super::backoff::Backoff;
 use super::router::Prefer;
 use super::run::Call;
 use super::{Client, ClientError, ledger};
-use crate::reason::Reason;
 use crate::refusal::Refusal;
 use crate::v1;
 
@@ -30,8 +29,6 @@ pub type EntryChunks = Pin<Box<dyn Stream<Item = Result<Vec<v1::StoredEntry>, Cl
 
 /// A call that lasted this long counts as a success, so the time for finding another one starts again.
 const STEADY: Duration = Duration::from_secs(1);
-/// The level from which nodes obey a reader's class.
-const SAFE_LEVEL: u32 = 3;
 const SAFE: i32 = v1::DurabilityClass::Geo as i32;
 
 pub(super) fn read(client: Client, request: v1::ReadRequest) -> EntryChunks {
@@ -61,11 +58,8 @@ pub(super) async fn safe_head(client: Client, journal: &str) -> Result<u64, Clie
     Ok(follower.head_seq)
 }
 
-fn class_ignored(endpoint: &str) -> ClientError {
-    let why = format!(
-        "this needs level {SAFE_LEVEL}, and {endpoint} does not speak it: upgrade every node, then run `tercet level raise`"
-    );
-    ClientError::Refused(Refusal::new(Reason::LevelRefused, "durability_class", why))
+fn broken_promise(endpoint: &str, message: String) -> ClientError {
+    ClientError::Unexpected { endpoint: endpoint.to_owned(), code: Code::DataLoss, message }
 }
 
 pub(super) fn one_by_one(chunks: EntryChunks) -> EntryStream {
@@ -114,8 +108,8 @@ struct Open {
     messages: Streaming<v1::ReadResponse>,
     endpoint: String,
     since: Instant,
-    /// Whether the node has yet to show that it obeys class `geo`.
-    owes_echo: bool,
+    /// Whether the message is still to come with which a call of class `geo` begins at once.
+    owes_message: bool,
 }
 
 /// The result of waiting for one message.
@@ -175,15 +169,11 @@ impl Follower {
         };
         let received = match self.mode {
             // A journal without new entries is not a failure. The connection's keep-alive notices a lost node.
-            Mode::Tail if !open.owes_echo => open.messages.message().await,
+            Mode::Tail if !open.owes_message => open.messages.message().await,
             Mode::Tail | Mode::Read { .. } => {
                 let limit = self.client.shared.options.attempt_timeout;
                 match tokio::time::timeout(limit, open.messages.message()).await {
                     Ok(received) => received,
-                    // An older node is silent until the journal has a new entry.
-                    Err(_) if open.owes_echo && self.is_below_safe_level().await => {
-                        return Err(class_ignored(&open.endpoint));
-                    }
                     Err(_) => {
                         let text = format!("nothing came for {} ms", limit.as_millis());
                         return self.broken(&open, Failure::Lost(text)).await;
@@ -194,12 +184,11 @@ impl Follower {
         match received {
             Ok(Some(message)) => {
                 self.accept(message, &open.endpoint)?;
-                self.open = Some(Open { owes_echo: false, ..open });
+                self.open = Some(Open { owes_message: false, ..open });
                 Ok(Step::GoOn)
             }
             Ok(None) => match self.mode {
-                Mode::Read { .. } if open.owes_echo => Err(class_ignored(&open.endpoint)),
-                Mode::Read { .. } if self.next_seq > self.promised_seq => Ok(Step::End),
+                Mode::Read { .. } if !open.owes_message && self.next_seq > self.promised_seq => Ok(Step::End),
                 Mode::Read { .. } | Mode::Tail => {
                     self.broken(&open, Failure::Lost("the node ended the stream".to_owned())).await
                 }
@@ -208,14 +197,9 @@ impl Follower {
         }
     }
 
-    fn is_below_safe_level(&self) -> impl Future<Output = bool> + use<> {
-        let client = self.client.clone();
-        async move { client.topology().await.is_ok_and(|topology| topology.level < SAFE_LEVEL) }
-    }
-
     fn accept(&mut self, message: v1::ReadResponse, endpoint: &str) -> Result<(), ClientError> {
         if self.class == SAFE && message.durability_class != SAFE {
-            return Err(class_ignored(endpoint));
+            return Err(broken_promise(endpoint, "sent a message of another class than geo".to_owned()));
         }
         // A node that fails after each first message must not be tried for ever.
         if !message.entries.is_empty() {
@@ -234,11 +218,10 @@ impl Follower {
         }
         for entry in &message.entries {
             if entry.seq != self.next_seq {
-                return Err(ClientError::Unexpected {
-                    endpoint: endpoint.to_owned(),
-                    code: Code::DataLoss,
-                    message: format!("sent seq {} where {} was due", entry.seq, self.next_seq),
-                });
+                return Err(broken_promise(
+                    endpoint,
+                    format!("sent seq {} where {} was due", entry.seq, self.next_seq),
+                ));
             }
             self.next_seq = self.next_seq.saturating_add(1);
         }
@@ -286,7 +269,7 @@ impl Follower {
             }
         };
         let (messages, endpoint) = opened.map_err(|error| self.exhausted(error))?;
-        Ok(Open { messages, endpoint, since: Instant::now(), owes_echo: self.class == SAFE })
+        Ok(Open { messages, endpoint, since: Instant::now(), owes_message: self.class == SAFE })
     }
 
     /// The first sequence number after the current head, and the head's chain hash. It is requested only once: if each call let the node
@@ -300,7 +283,7 @@ impl Follower {
     /// Handles a broken call: pauses and continues, unless the request is definitely refused or the time is up.
     async fn broken(&mut self, open: &Open, failure: Failure) -> Result<Step, ClientError> {
         let now = Instant::now();
-        if self.failing_since.is_none() || (now.duration_since(open.since) >= STEADY && !open.owes_echo) {
+        if self.failing_since.is_none() || (now.duration_since(open.since) >= STEADY && !open.owes_message) {
             self.failing_since = Some(now);
             self.last_refusal = None;
         }

@@ -39,6 +39,18 @@ pub(crate) enum Script {
     NoLeaderForEver,
 }
 
+/// What a node answers to `GetTopology`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Stated {
+    /// The cluster's level, and the one that its nodes speak.
+    Level(u32, u32),
+    Refused(Reason),
+    /// A status without a reason.
+    Bare(tonic::Code),
+    Empty,
+    Silent,
+}
+
 /// Nobody leads.
 const NONE: usize = usize::MAX;
 
@@ -69,6 +81,8 @@ struct Knobs {
     break_after: AtomicUsize,
     /// Whether it refuses `GetJournal` as OVERLOADED.
     is_full_of_reads: AtomicBool,
+    topologies: AtomicUsize,
+    levels: Mutex<VecDeque<Stated>>,
 }
 
 pub(crate) struct Cluster {
@@ -148,6 +162,16 @@ impl Cluster {
     /// And the one after it like this.
     pub(crate) fn then(&self, node: usize, script: Script) {
         self.world.nodes[node].scripts.lock().unwrap().push_back(script);
+    }
+
+    /// This node gives these answers to `GetTopology`, the last one for ever.
+    pub(crate) fn state(&self, node: usize, answers: &[Stated]) {
+        *self.world.nodes[node].levels.lock().unwrap() = answers.iter().copied().collect();
+    }
+
+    /// Calls of `GetTopology` that reached this node.
+    pub(crate) fn topologies_at(&self, node: usize) -> usize {
+        self.world.nodes[node].topologies.load(Ordering::SeqCst)
     }
 
     /// Appends that reached this node.

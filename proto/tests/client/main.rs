@@ -6,7 +6,7 @@
 mod backwards;
 mod cluster;
 mod combining;
-mod holds;
+mod level;
 mod rules;
 mod safe;
 

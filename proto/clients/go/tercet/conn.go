@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -47,6 +48,7 @@ func (refusal *Refused) settlesEarlierAttempts() bool {
 }
 
 // Conn is a connection to a cluster that repeats calls. Give it to v1.NewLedgerClient. Goroutines may share it.
+// A cluster below level 5 is refused as LEVEL_REFUSED, before any request is sent to it.
 type Conn struct {
 	// Deadline limits a call, and AttemptTimeout one attempt.
 	Deadline, AttemptTimeout time.Duration
@@ -54,6 +56,9 @@ type Conn struct {
 	nodes []*grpc.ClientConn
 	// Nil without TLS.
 	tls *tls.Config
+	// Whether the cluster has passed the check of its level, and the turn to make that check.
+	hasLevel atomic.Bool
+	checking chan struct{}
 
 	lock sync.Mutex
 	// The node that is asked next, and when it has last answered.
@@ -77,7 +82,7 @@ func Dial(certs string, endpoints ...string) (*Conn, error) {
 		security = grpc.WithTransportCredentials(credentials.NewTLS(config))
 	}
 	redial := backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 2, Jitter: 0.2, MaxDelay: time.Second}
-	conn := &Conn{Deadline: 30 * time.Second, AttemptTimeout: 6 * time.Second, tls: config}
+	conn := &Conn{Deadline: 30 * time.Second, AttemptTimeout: 6 * time.Second, tls: config, checking: make(chan struct{}, 1)}
 	for _, endpoint := range endpoints {
 		node, err := grpc.Dial(endpoint, security, grpc.WithNoProxy(), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(),
 			grpc.WithConnectParams(grpc.ConnectParams{Backoff: redial, MinConnectTimeout: 5 * time.Second}),
@@ -137,6 +142,10 @@ func (conn *Conn) repeat(ctx context.Context, writes bool, attempt func(context.
 	var cause string
 	for step := 5 * time.Millisecond; ; {
 		at, err := conn.choose(ctx)
+		isReached := err == nil
+		if isReached {
+			err = conn.requireLevel(ctx, at)
+		}
 		isSent := err == nil
 		if isSent {
 			if err = attempt(ctx, conn.nodes[at]); err == nil {
@@ -146,10 +155,12 @@ func (conn *Conn) repeat(ctx context.Context, writes bool, attempt func(context.
 		}
 		refusal := refusalIn(err)
 		switch {
-		case !isSent:
+		case !isReached:
 			if cause == "" && status.Code(err) == codes.Unavailable {
 				cause = tlsCause(ctx, conn.nodes[at].Target(), conn.tls)
 			}
+		case !isSent && refusal == nil:
+			// The node has not stated its level.
 		case refusal == nil && !mayPass(status.Code(err)):
 			return fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)
 		case refusal == nil || rules[refusal.Reason] == ruleUnknown:

@@ -7,18 +7,16 @@ import (
 )
 
 // Conditional makes a request that is booked only if all conditions hold. Otherwise it is refused as CONDITION_FAILED, and uses up no
-// key. It needs level 4.
+// key.
 func Conditional(journal string, conditions []*v1.Condition, entries ...*v1.Entry) *v1.AppendRequest {
 	request := &v1.AppendRequest{Journal: journal, Entries: entries, Conditions: conditions}
 	if len(conditions) != 0 {
-		// A node that would ignore the conditions refuses this value.
 		request.OnRefusal = v1.AppendRequest_REFUSE_ALL_CONDITIONAL
 	}
 	return request
 }
 
-// UnsettledSessions returns all closed sessions that are not settled, oldest first. Each page is a call with its own deadline. It needs
-// level 4.
+// UnsettledSessions returns all closed sessions that are not settled, oldest first. Each page is a call with its own deadline.
 func (conn *Conn) UnsettledSessions(ctx context.Context, journal string) ([]*v1.UnsettledSession, error) {
 	var sessions []*v1.UnsettledSession
 	for token := ""; ; {

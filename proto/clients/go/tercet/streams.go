@@ -17,7 +17,6 @@ import (
 // stream is one call with many answers.
 type stream struct {
 	conn       *Conn
-	endpoint   string
 	call       grpc.ClientStream
 	cancel     context.CancelFunc
 	hasMessage bool
@@ -26,7 +25,7 @@ type stream struct {
 // open returns when the node has begun its answer. The stream outlives ctx, which limits only the opening.
 func (conn *Conn) open(ctx context.Context, node *grpc.ClientConn, method string, request proto.Message) (*stream, error) {
 	own, cancel := context.WithCancel(conn.withEpoch(context.Background()))
-	opened := &stream{conn: conn, endpoint: node.Target(), cancel: cancel}
+	opened := &stream{conn: conn, cancel: cancel}
 	err := opened.within(ctx, func() (err error) {
 		if opened.call, err = node.NewStream(own, &grpc.StreamDesc{ServerStreams: true}, "/tercet.v1.Ledger/"+method); err == nil {
 			// If these fail, the first receive says why.
@@ -93,7 +92,7 @@ func (conn *Conn) Statement(ctx context.Context, request *v1.GetStatementRequest
 	return whole, conn.collect(ctx, "GetStatement", request, whole)
 }
 
-// Find returns all entries with one of some references. The answer's FollowHolds says whether the node has obeyed the request's.
+// Find returns all entries with one of some references.
 func (conn *Conn) Find(ctx context.Context, request *v1.FindEntriesRequest) (*v1.FindEntriesResponse, error) {
 	whole := &v1.FindEntriesResponse{}
 	return whole, conn.collect(ctx, "FindEntries", request, whole)
@@ -112,7 +111,7 @@ type Reader struct {
 	conn    *Conn
 	journal string
 	isTail  bool
-	// GEO: every call asks for it, and every message must echo it.
+	// GEO: every call asks for it, and a message of another class is for another request.
 	class v1.DurabilityClass
 	// The head at which a read has begun.
 	last    uint64
@@ -130,45 +129,36 @@ func (conn *Conn) Tail(journal string, after Cursor) *Reader {
 	return &Reader{Cursor: after, conn: conn, journal: journal, isTail: true}
 }
 
-// SafeRead is a Read of what every site holds. A cluster below level 3 refuses that as LEVEL_REFUSED.
+// SafeRead is a Read of what every site holds.
 func (conn *Conn) SafeRead(journal string, after Cursor) *Reader {
 	return &Reader{Cursor: after, conn: conn, journal: journal, class: v1.DurabilityClass_GEO}
 }
 
 // SafeTail is a Tail that gives an entry only when every site holds it, so that a takeover by an intact site keeps it. It waits while a
-// site is away. A cluster below level 3 refuses that as LEVEL_REFUSED.
+// site is away.
 func (conn *Conn) SafeTail(journal string, after Cursor) *Reader {
 	return &Reader{Cursor: after, conn: conn, journal: journal, isTail: true, class: v1.DurabilityClass_GEO}
 }
 
 // SafeHead returns the newest seq that the asked node knows to be in every site, or 0. Another node may know less.
 func (conn *Conn) SafeHead(ctx context.Context, journal string) (head uint64, err error) {
-	err = conn.repeat(ctx, false, func(ctx context.Context, node *grpc.ClientConn) (err error) {
-		head, err = conn.safeHead(ctx, node, journal)
+	// From the highest seq, there is only the first message.
+	request := &v1.ReadRequest{Journal: journal, FromSeq: math.MaxUint64, DurabilityClass: v1.DurabilityClass_GEO}
+	err = conn.repeat(ctx, false, func(ctx context.Context, node *grpc.ClientConn) error {
+		opened, err := conn.open(ctx, node, "Read", request)
+		defer opened.cancel()
+		first := &v1.ReadResponse{}
+		if err == nil {
+			err = opened.receive(ctx, first)
+		}
+		if err == io.EOF || err == nil && first.DurabilityClass != v1.DurabilityClass_GEO {
+			return errForeign
+		} else if err == nil {
+			head = first.HeadSeq
+		}
 		return err
 	})
 	return head, err
-}
-
-// safeHead is one attempt.
-func (conn *Conn) safeHead(ctx context.Context, node *grpc.ClientConn, journal string) (uint64, error) {
-	// From the highest seq, there is only the first message.
-	opened, err := conn.open(ctx, node, "Read", &v1.ReadRequest{Journal: journal, FromSeq: math.MaxUint64, DurabilityClass: v1.DurabilityClass_GEO})
-	defer opened.cancel()
-	first := &v1.ReadResponse{}
-	if err == nil {
-		err = opened.receive(ctx, first)
-	}
-	if err == io.EOF || err == nil && first.DurabilityClass != v1.DurabilityClass_GEO {
-		return 0, opened.tooOld()
-	}
-	return first.HeadSeq, err
-}
-
-// tooOld is the refusal for a node that has ignored the class of a read.
-func (opened *stream) tooOld() error {
-	why := " is too old to show only what every site holds: upgrade all nodes, and raise the cluster to level 3"
-	return &Refused{Reason: "LEVEL_REFUSED", Field: "durability_class", Message: "node " + opened.endpoint + why}
 }
 
 // Next waits for the next entry. It returns io.EOF behind the last one of a read, and the refusal HISTORY_FORKED if a takeover has gone
@@ -219,12 +209,9 @@ func (reader *Reader) reopen(ctx context.Context, node *grpc.ClientConn) error {
 	reader.opened = opened
 	for begun := time.Now(); len(reader.waiting) == 0; {
 		if err := reader.receive(ctx); err != nil {
-			if reader.isTail && err == errSilence && reader.class == v1.DurabilityClass_GEO && !opened.hasMessage {
-				// A safe tail begins with a message. The idle tail of an older node has none, and its answer to a read gives it away.
-				if _, err := reader.conn.safeHead(ctx, node, reader.journal); err != nil {
-					return err
-				}
-			} else if reader.isTail && err == errSilence && time.Since(begun) >= time.Second {
+			// A safe tail begins with a message.
+			hasBegun := opened.hasMessage || reader.class != v1.DurabilityClass_GEO
+			if reader.isTail && err == errSilence && hasBegun && time.Since(begun) >= time.Second {
 				return nil
 			}
 			return err
@@ -239,7 +226,7 @@ func (reader *Reader) receive(ctx context.Context) error {
 	err := reader.opened.receive(ctx, message)
 	isEmptyRead := err == io.EOF && !reader.isTail && !reader.opened.hasMessage
 	if reader.class == v1.DurabilityClass_GEO && (isEmptyRead || err == nil && message.DurabilityClass != reader.class) {
-		err = reader.opened.tooOld()
+		err = errForeign
 	}
 	chainHash := reader.Cursor.ChainHash
 	for at, entry := range message.Entries {

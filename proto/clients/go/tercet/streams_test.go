@@ -3,53 +3,34 @@ package tercet
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 
 	v1 "tercet/v1"
 )
 
-func requireTooOld(t *testing.T, reader *Reader) {
-	var refusal *Refused
-	if entry, err := reader.Next(context.Background()); !errors.As(err, &refusal) || refusal.Reason != "LEVEL_REFUSED" {
-		t.Fatal(entry, err)
-	}
-}
-
-// Each call brings one entry and breaks. The third comes from an older node.
-func TestASafeTailKeepsItsClassAndTakesNothingFromAnOlderNode(t *testing.T) {
+// Each call brings one entry and breaks. The second has another class.
+func TestASafeTailKeepsItsClassAndTakesNoMessageOfAnother(t *testing.T) {
+	var calls atomic.Int64
 	reader := serve(t, func(_ string, stream grpc.ServerStream) error {
 		request := &v1.TailRequest{}
 		stream.RecvMsg(request)
-		message := &v1.ReadResponse{}
-		if request.FromSeq < 3 {
-			message.DurabilityClass = request.DurabilityClass
-			stream.SendMsg(message)
+		message := &v1.ReadResponse{DurabilityClass: request.DurabilityClass}
+		stream.SendMsg(message)
+		call := calls.Add(1)
+		if call == 2 {
+			message.DurabilityClass = v1.DurabilityClass_CITY
 		}
-		message.Entries = []*v1.StoredEntry{{Seq: request.FromSeq}}
+		message.Entries = []*v1.StoredEntry{{Seq: request.FromSeq, RecordedAtUs: call}}
 		return stream.SendMsg(message)
 	}).SafeTail("j", Cursor{})
-	for seq := uint64(1); seq < 3; seq++ {
-		if entry, err := reader.Next(context.Background()); err != nil || entry.Seq != seq {
+	for at, call := range []int64{1, 3} {
+		if entry, err := reader.Next(context.Background()); err != nil || entry.Seq != uint64(at+1) || entry.RecordedAtUs != call {
 			t.Fatal(entry, err)
 		}
 	}
-	requireTooOld(t, reader)
-}
-
-func TestAnOlderNodeWithoutEntriesIsRefusedToo(t *testing.T) {
-	conn := serve(t, func(method string, stream grpc.ServerStream) error {
-		stream.SendHeader(nil)
-		if method == "Tail" {
-			<-stream.Context().Done()
-		}
-		return nil
-	})
-	conn.AttemptTimeout = time.Second
-	requireTooOld(t, conn.SafeRead("j", Cursor{}))
-	requireTooOld(t, conn.SafeTail("j", Cursor{}))
 }
 
 func TestACancelledContextIsNotTheEndOfARead(t *testing.T) {

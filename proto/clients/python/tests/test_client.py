@@ -134,23 +134,14 @@ class Calls(unittest.TestCase):
         self.assertEqual([line.seq for line in client.get_statement(v1.GetStatementRequest()).lines], [1, 2])
         self.assertEqual(asked, ["first", "first", "first", "second"])
 
-    def test_holds_are_followed_at_any_node(self) -> None:
+    def test_a_post_may_come_in_another_message_than_its_hold(self) -> None:
         held = tercet.hold("h", "2026-01-05", "A", "B", 1, "CNY")
         held.references.end_to_end_id = "E"
-        unrelated = v1.Entry(key="other", references=v1.References(end_to_end_id="h"))
-        booked = (held, tercet.post_hold("p", "2026-01-05", held), unrelated, tercet.void_hold("later", "2026-01-05", held))
-        stored = [v1.StoredEntry(seq=seq, entry=entry) for seq, entry in enumerate(booked, 1)]
-        with_fate, period = v1.StoredEntry(seq=1, entry=held, fate=v1.Fate(state=v1.Fate.POSTED)), v1.Period(as_of_seq=3)
-        whole = v1.FindEntriesResponse(period=period, entries=[with_fate, stored[1]], follow_holds=True)
-
-        def older(request: Any, _: Any) -> Iterator[Any]:
-            if isinstance(request, v1.GetEntryRequest):
-                yield with_fate
-            else:
-                yield v1.FindEntriesResponse(period=period, entries=stored if request.references == ["h"] else stored[:1])
-
-        for node in (self.serve("FindEntries", lambda *_: iter([whole])), self.serve("FindEntries GetEntry", older)):
-            self.assertEqual(self.client(node).find_entries(v1.FindEntriesRequest(references=["E"], follow_holds=True)), whole)
+        stored = [v1.StoredEntry(seq=seq, entry=entry) for seq, entry in enumerate((held, tercet.post_hold("p", "2026-01-05", held)), 1)]
+        # Without its hold, the POST belongs to another request.
+        answers = [stored[1:], stored]
+        node = self.serve("FindEntries", lambda *_: (v1.FindEntriesResponse(entries=[one]) for one in answers.pop(0)))
+        self.assertEqual(list(self.client(node).find_entries(v1.FindEntriesRequest(references=["E"], follow_holds=True)).entries), stored)
 
     def test_a_read_does_not_end_before_the_head_that_it_has_seen(self) -> None:
         asked = []
@@ -312,32 +303,18 @@ class Calls(unittest.TestCase):
         with mock.patch("tercet._router.Router.choose", lambda router, _: router._nodes[0]):
             self.assertEqual(next(client.tail("j", tercet.Cursor()))[1].seq, 1)
 
-    def test_a_safe_tail_keeps_its_class_and_takes_nothing_from_an_older_node(self) -> None:
+    def test_a_safe_tail_keeps_its_class_and_takes_no_message_of_another(self) -> None:
         asked = []
 
         def answer(request: Any, _: Any) -> Iterator[Any]:
             asked.append((request.from_seq, request.durability_class))
-            if request.from_seq != 4:
-                yield entries(head=1, geo=True)
-            if request.from_seq <= 4:
-                yield entries(request.from_seq, geo=request.from_seq != 4)
+            yield entries(head=1, geo=True)
+            if request.from_seq <= 3:
+                yield entries(request.from_seq, geo=len(asked) != 3)
 
         reader = self.client(self.serve("Read Tail", answer)).tail("j", geo=True)
         self.assertEqual([next(reader)[0].seq for _ in range(2)], [2, 3])
-        self.assertRaisesRegex(tercet.Refused, "LEVEL_REFUSED.*too old", next, reader)
-        self.assertEqual((asked, reader.cursor.seq), ([(seq, v1.GEO) for seq in (2**64 - 1, 2, 3, 4)], 3))
-
-    def test_an_older_node_without_entries_is_refused_too(self) -> None:
-        def answer(request: Any, context: Any) -> Iterator[Any]:
-            context.send_initial_metadata([])
-            if isinstance(request, v1.TailRequest):
-                until_cancelled(context)
-            yield from ()
-
-        client = self.client(self.serve("Read Tail", answer))
-        for reader in (client.read("j", geo=True), client.tail("j", tercet.Cursor(), geo=True)):
-            self.assertRaisesRegex(tercet.Refused, "LEVEL_REFUSED.*too old", next, reader)
-        self.assertEqual(list(self.client(self.serve("Read", lambda *_: iter([entries(geo=True)]))).read("j", geo=True)), [])
+        self.assertEqual(asked, [(seq, v1.GEO) for seq in (2**64 - 1, 2, 3, 3)])
 
     def test_receipts_say_whether_limits_were_judged_on_the_net(self) -> None:
         echoes, asked = [True, False, True, False], []
@@ -359,7 +336,7 @@ class Calls(unittest.TestCase):
             client.append("j", PAYMENT)
         self.assertEqual(logged.output, ["WARNING:tercet:journal j: first", "WARNING:tercet:journal j: second"])
 
-    def test_conditions_go_with_the_value_that_an_older_node_refuses(self) -> None:
+    def test_conditions_go_with_refuse_all_conditional(self) -> None:
         asked = []
 
         def append(request: Any, _: Any) -> Iterator[Any]:

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{NONE, Script, World};
+use super::{NONE, Script, Stated, World};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
@@ -319,7 +319,7 @@ impl v1::ledger_server::Ledger for Node {
     }
 
     async fn get_entry(&self, _: Request<v1::GetEntryRequest>) -> Result<Response<v1::StoredEntry>, Status> {
-        Ok(self.answer(v1::StoredEntry { fate: Some(v1::Fate::default()), ..Default::default() }))
+        Err(not_served())
     }
 
     async fn tail(&self, request: Request<v1::TailRequest>) -> Result<Response<Self::TailStream>, Status> {
@@ -395,22 +395,11 @@ impl v1::ledger_server::Ledger for Node {
 
     type FindEntriesStream = Answers<v1::FindEntriesResponse>;
 
-    /// As a node that does not know `follow_holds`.
     async fn find_entries(
         &self,
-        request: Request<v1::FindEntriesRequest>,
+        _: Request<v1::FindEntriesRequest>,
     ) -> Result<Response<Self::FindEntriesStream>, Status> {
-        let (asked, all) = (request.into_inner().references, self.world.entries.borrow().clone());
-        let period = Some(v1::Period { as_of_seq: all.len() as u64, ..Default::default() });
-        let mut answer = v1::FindEntriesResponse { period, ..Default::default() };
-        for (entry, seq) in all.into_iter().zip(1..) {
-            let id = entry.references.clone().unwrap_or_default().end_to_end_id;
-            let link = entry.link.clone().unwrap_or_default().key;
-            if [&entry.key, &id, &link].into_iter().any(|text| asked.contains(text)) {
-                answer.entries.push(v1::StoredEntry { seq, entry: Some(entry), ..Default::default() });
-            }
-        }
-        Ok(self.answer(futures::stream::iter([Ok(answer)]).boxed()))
+        Err(not_served())
     }
 
     async fn get_day(&self, _: Request<v1::GetDayRequest>) -> Result<Response<v1::GetDayResponse>, Status> {
@@ -463,13 +452,27 @@ impl v1::admin_server::Admin for Node {
         &self,
         _: Request<v1::GetTopologyRequest>,
     ) -> Result<Response<v1::TopologyInfo>, Status> {
+        let knobs = &self.world.nodes[self.index];
+        knobs.topologies.fetch_add(1, Ordering::SeqCst);
+        let stated = {
+            let mut levels = knobs.levels.lock().unwrap();
+            if levels.len() > 1 { levels.pop_front() } else { levels.front().copied() }
+        };
+        let (level, speaks) = match stated.unwrap_or(Stated::Level(6, 6)) {
+            Stated::Level(level, speaks) => (level, speaks),
+            Stated::Refused(reason) => return Err(self.refuse(Refusal::new(reason, "", "no topology"))),
+            Stated::Bare(code) => return Err(Status::new(code, "no topology")),
+            Stated::Empty => return Ok(Response::new(v1::TopologyInfo::default())),
+            Stated::Silent => return std::future::pending().await,
+        };
         let node = |(index, client): (usize, &String)| v1::NodeInfo {
+            speaks,
             id: index as u64 + 1,
             client: client.clone(),
             ..v1::NodeInfo::default()
         };
         let nodes = self.world.advertised.iter().enumerate().map(node).collect();
-        Ok(Response::new(v1::TopologyInfo { nodes, ..v1::TopologyInfo::default() }))
+        Ok(Response::new(v1::TopologyInfo { nodes, level, ..v1::TopologyInfo::default() }))
     }
 
     async fn watch_events(

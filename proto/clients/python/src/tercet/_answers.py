@@ -74,11 +74,11 @@ def _are_receipts_for(request: v1.AppendRequest, answer: v1.AppendResponse) -> b
     return not unvouched
 
 
-def booked_holds(answer: v1.FindEntriesResponse) -> dict[str, v1.StoredEntry]:
-    return {stored.entry.key: stored for stored in answer.entries if stored.entry.kind == v1.Entry.HOLD and not stored.HasField("refused")}
+def _booked_holds(answer: v1.FindEntriesResponse) -> set[str]:
+    return {stored.entry.key for stored in answer.entries if stored.entry.kind == v1.Entry.HOLD and not stored.HasField("refused")}
 
 
-def resolves(entry: v1.Entry, holds: Container[str]) -> bool:
+def _resolves(entry: v1.Entry, holds: Container[str]) -> bool:
     """Whether an entry is a POST or VOID of a hold with one of these keys."""
     return entry.kind in (v1.Entry.POST, v1.Entry.VOID) and entry.link.key in holds
 
@@ -90,8 +90,8 @@ def _are_found_by(request: v1.FindEntriesRequest, answer: v1.FindEntriesResponse
     def is_found(entry: v1.Entry) -> bool:
         return any(text.lower() in asked for text in (entry.key, entry.link.key, *(getattr(entry.references, name) for name in REFERENCES)))
 
-    holds = booked_holds(answer) if request.follow_holds else {}
-    return all(is_found(stored.entry) or resolves(stored.entry, holds) for stored in answer.entries)
+    holds = _booked_holds(answer) if request.follow_holds else set()
+    return all(is_found(stored.entry) or _resolves(stored.entry, holds) for stored in answer.entries)
 
 
 def _is_statement_of(request: v1.GetStatementRequest, answer: v1.GetStatementResponse) -> bool:

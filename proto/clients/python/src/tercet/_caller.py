@@ -1,7 +1,8 @@
 """Makes attempts until a call ends.
 
 Invariants: a request is encoded once, so every attempt has the same keys and content. A request counts as not sent only if it was never
-given to gRPC, whose errors do not tell a refused connection from a broken one: a node that has not just answered is probed first.
+given to gRPC, whose errors do not tell a refused connection from a broken one: a node that has not just answered is probed first. No request
+is sent before the cluster has shown its level, and only a passed check is remembered.
 """
 
 from __future__ import annotations
@@ -12,14 +13,17 @@ import re
 import threading
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
 import grpc
 
+import tercet.internal.status_pb2 as wire
 from tercet import _process as process
 from tercet._answers import belongs
 from tercet._attempts import Attempts, Failure, Kind, classify
 from tercet._errors import ClientClosed, OutcomeUnknown, Unreachable
+from tercet._level import LOWEST_LEVEL, judge
 from tercet._reason import Reason
 from tercet._router import Node, Router
 from tercet._shield import Task
@@ -28,6 +32,7 @@ T = TypeVar("T")
 
 LEDGER = "/tercet.v1.Ledger/"
 PROBE = "/grpc.health.v1.Health/Check"
+TOPOLOGY = "/tercet.v1.Admin/GetTopology"
 #: Seconds for which an answer shows that a node can be reached.
 FRESH = 1.0
 FIRST_PAUSE, LONGEST_PAUSE = 0.005, 0.2
@@ -110,6 +115,8 @@ class Caller:
     def __init__(self, router: Router, limits: Limits) -> None:
         self.router = router
         self.limits = limits
+        self._has_level = False
+        self._checking = threading.Lock()
 
     def run(self, journal: str, writes: bool, attempt: Callable[[Node, float], T]) -> T:
         """Makes a call. If the caller is interrupted, no further attempt begins."""
@@ -147,7 +154,8 @@ class Caller:
         while not self.router.closed and not is_abandoned():
             try:
                 self._probe(node, deadline)
-                if is_abandoned():
+                self._require_level(node, deadline)
+                if self.router.closed or is_abandoned():
                     break
                 left = deadline - time.monotonic()
                 if left <= 0:
@@ -189,6 +197,49 @@ class Caller:
         except ValueError as closed:
             raise Failure(Kind.NOT_SENT, str(closed)) from None
         node.answered_at = time.monotonic()
+
+    def _require_level(self, node: Node, deadline: float) -> None:
+        """Raises Failure if nothing may be sent. That is never a lost attempt."""
+        if self._has_level:
+            return
+        # Concurrent first calls wait for one check, unless that is slow.
+        has_turn = self._checking.acquire(timeout=max(0, min(self.limits.connect, (deadline - time.monotonic()) / 2)))
+        try:
+            if not self._has_level and self._check_level(node, deadline):
+                self._has_level = True
+        finally:
+            if has_turn:
+                self._checking.release()
+
+    def _check_level(self, node: Node, deadline: float) -> bool:
+        """False: this caller may not ask. Then it may call nothing, and its request gets its own refusal."""
+        try:
+            low = judge(node.endpoint, self._topology(node, self.limits.attempt, deadline))
+        except Failure as failure:
+            # A proxy or a mock without the service Admin has no level to offer.
+            if failure.kind is Kind.UNEXPECTED or (failure.refusal and failure.refusal.reason is Reason.METHOD_UNKNOWN):
+                return True
+            if failure.is_final:
+                return False
+            raise (failure if failure.refusal else Failure(Kind.NOT_SENT, f"it has not stated its level: {failure}")) from None
+        if low is None:
+            return True
+        # This node may not have heard of a raise yet.
+        other = node
+        while (other := self.router.after(other)) is not node:
+            with suppress(Failure):
+                if self._topology(other, self.limits.connect, deadline).level >= LOWEST_LEVEL:
+                    return True
+        raise low
+
+    def _topology(self, node: Node, seconds: float, deadline: float) -> wire.TopologyInfo:
+        try:
+            method = node.channel.unary_unary(TOPOLOGY, response_deserializer=wire.TopologyInfo.FromString)
+            return _invoke(method, b"", timeout=min(seconds, deadline - time.monotonic()))[0] or wire.TopologyInfo()
+        except grpc.RpcError as error:
+            raise self._classify(error) from None
+        except ValueError as closed:
+            raise Failure(Kind.NOT_SENT, str(closed)) from None
 
     def headers(self) -> tuple[tuple[str, str]]:
         return (("tercet-epoch", str(self.router.epoch)),)
@@ -238,9 +289,9 @@ class Caller:
 
     def collect(self, request: Request) -> Any:
         """All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node."""
-        return self.run(request.journal, False, lambda node, left: self.merge(node, request, time.monotonic() + left))
+        return self.run(request.journal, False, lambda node, left: self._merge(node, request, time.monotonic() + left))
 
-    def merge(self, node: Node, request: Request, end: float) -> Any:
+    def _merge(self, node: Node, request: Request, end: float) -> Any:
         """One attempt of `collect`. Raises Failure."""
         whole, stream = request.decode(b""), Stream(self, node, request)
         try:

@@ -17,7 +17,6 @@ from tercet._outcome import settle
 from tercet._ranges import microseconds, read_range
 from tercet._reader import Cursor, Reader, safe_head
 from tercet._router import Router, Target, log
-from tercet._search import search
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
@@ -28,14 +27,15 @@ START = Cursor()
 class Receipts(list[v1.Receipt]):
     """A receipt for each entry of an append, in their order."""
 
-    #: Whether limits were judged on the net of the entries. If not, they were judged one by one; they are booked all the same.
+    #: Whether limits were judged on the net of the entries.
     net_limits = False
 
 
 class Client:
     """A handle to a cluster. Threads may share it, and their small appends then travel together.
 
-    A call returns its answer, or raises Refused, Unreachable or OutcomeUnknown, within `deadline` seconds.
+    A call returns its answer, or raises Refused, Unreachable or OutcomeUnknown, within `deadline` seconds. A cluster below level 5
+    is refused as LEVEL_REFUSED, before any request is sent to it.
     """
 
     def __init__(
@@ -103,9 +103,6 @@ class Client:
             except OutcomeUnknown as unknown:
                 unknown.request = v1.AppendRequest.FromString(encoded.encoded)
                 raise
-        elif method == "FindEntries":
-            found: Any = self._caller.run(journal, False, lambda node, left: search(self._caller, node, encoded, left))
-            response = found
         else:
             response = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
         return response
@@ -123,12 +120,11 @@ class Client:
         """Appends all entries or none, and returns a receipt for each. Sending them again is safe.
 
         With `record_refusals`, an entry that the journal's rules refuse is recorded, and its receipt has `refused`. `geo` waits for the
-        remote site, too. `net_limits` asks that limits be judged on the net of these payments for each account and currency; an older
-        node judges them one by one, and the result's `net_limits` is False then.
+        remote site, too. `net_limits` asks that limits be judged on the net of these payments for each account and currency.
 
         The entries are booked only if all `conditions` hold. Otherwise the call is refused as CONDITION_FAILED, and uses up no key, so
         conditions do not go with `record_refusals`. In a journal with unique references, `repeats_references_of` has the seqs of earlier
-        entries whose references these may use again. Both need level 4.
+        entries whose references these may use again.
         """
         request = v1.AppendRequest(
             journal=journal, entries=entries, net_limits=net_limits, conditions=conditions, repeats_references_of=repeats_references_of
@@ -136,7 +132,6 @@ class Client:
         if request.conditions:
             if record_refusals:
                 raise ValueError("an append with conditions is booked as a whole or not at all, so it cannot record refusals")
-            # A node that would ignore the conditions refuses this value.
             request.on_refusal = v1.AppendRequest.REFUSE_ALL_CONDITIONAL
         elif record_refusals:
             request.on_refusal = v1.AppendRequest.RECORD
@@ -171,21 +166,21 @@ class Client:
     def read_by_time(
         self, journal: str, since: datetime | None = None, until: datetime | None = None, *, newest_first: bool = False
     ) -> Iterator[v1.StoredEntry]:
-        """The entries that were recorded at `since` or later, and before `until`. You may stop iterating at any time. Needs level 5."""
+        """The entries that were recorded at `since` or later, and before `until`. You may stop iterating at any time."""
         span = v1.GetRangeRequest(journal=journal, since_us=microseconds(since), until_us=microseconds(until))
         found = self.get_range(span)
         seqs = range(found.first_seq, found.first_seq + found.count)
         return read_range(lambda after, to_seq: self.read(journal, after, to_seq=to_seq), span, seqs, newest_first)
 
     def get_range(self, request: v1.GetRangeRequest) -> v1.GetRangeResponse:
-        """The seqs of the entries that were recorded in a span of time. Needs level 5."""
+        """The seqs of the entries that were recorded in a span of time."""
         return self._call("GetRange", request, v1.GetRangeResponse)
 
     def tail(self, journal: str, after: Cursor | None = None, *, geo: bool = False) -> Reader:
         """The entries behind `after`, or behind the present head, and all later ones until the reader is closed.
 
         With `geo`, an entry comes only when every site holds it, so that a takeover by an intact site keeps it, and the head is the
-        `safe_head`. The reader waits while a site is away. A cluster below level 3 refuses that as LEVEL_REFUSED.
+        `safe_head`. The reader waits while a site is away.
         """
         if after is None and geo:
             after = Cursor(self.safe_head(journal))
@@ -246,15 +241,15 @@ class Client:
         return self._call("GetPositions", request, v1.GetPositionsResponse)
 
     def list_sessions(self, request: v1.ListSessionsRequest) -> v1.ListSessionsResponse:
-        """One page of the closed sessions that are not settled. It may be empty although more follow. Needs level 4."""
+        """One page of the closed sessions that are not settled. It may be empty although more follow."""
         return self._call("ListSessions", request, v1.ListSessionsResponse)
 
     def unsettled_sessions(self, journal: str) -> list[v1.UnsettledSession]:
-        """All closed sessions that are not settled, oldest first. Each page is a call with its own deadline. Needs level 4."""
+        """All closed sessions that are not settled, oldest first. Each page is a call with its own deadline."""
         return [session for page in pages(self.list_sessions, v1.ListSessionsRequest(journal=journal)) for session in page.sessions]
 
     def plan_settlement(self, request: v1.PlanSettlementRequest) -> v1.SettlementPlan:
-        """The nets, the entries and the risks of a session's settlement in one currency. It changes nothing. Needs level 4.
+        """The nets, the entries and the risks of a session's settlement in one currency. It changes nothing.
 
         Give the plan's `prepare` and `finalise` to `append_request` as they are.
         """
@@ -274,7 +269,7 @@ class Client:
 
     def find_entries(self, request: v1.FindEntriesRequest) -> v1.FindEntriesResponse:
         """All entries with one of some references. With `follow_holds`, each hold comes with its fate, its POSTs and its VOID."""
-        return self._call("FindEntries", request, v1.FindEntriesResponse)
+        return self._call("FindEntries", request, v1.FindEntriesResponse, streams=True)
 
 
 def pages(call: Callable[[Asked], Answer], request: Asked) -> Iterator[Answer]:

@@ -1,7 +1,7 @@
 """Entries as one sequence, over as many calls as it takes.
 
 Invariants: seqs are consecutive; every call names the chain hash of the entry before, so a reader never slips into another history.
-A safe reader asks for class GEO in every call, and takes no message that does not echo it.
+A safe reader asks for class GEO in every call, and takes no message of another class.
 """
 
 from __future__ import annotations
@@ -16,8 +16,7 @@ from tercet import _process as process
 from tercet._answers import follows
 from tercet._attempts import Failure, Kind
 from tercet._caller import OVERDUE, Caller, Request, Silence, Stream, foreign_answer, overdue
-from tercet._errors import Refused, TercetError
-from tercet._reason import Reason
+from tercet._errors import TercetError
 from tercet._router import Node
 from tercet._shield import Task
 
@@ -43,14 +42,6 @@ class Cursor(NamedTuple):
         return cls(int(parts[1]), bytes.fromhex(parts[2] or ""))
 
 
-def _require_echo(node: Node, message: v1.ReadResponse | None) -> None:
-    """An older node ignores the class of a read. None stands for a read that has ended without any message."""
-    if message is None or message.durability_class != v1.GEO:
-        why = f"node {node.endpoint} is too old to show only what every site holds: upgrade all nodes, and raise the cluster to level 3"
-        refusal = Refused(Reason.LEVEL_REFUSED, "durability_class", {}, why)
-        raise Failure(Kind.REFUSED, str(refusal), refusal)
-
-
 def safe_head(caller: Caller, node: Node, journal: str, seconds: float) -> int:
     """One attempt to learn the newest seq that every site holds."""
     # From the highest seq, there is only the first message.
@@ -60,7 +51,8 @@ def safe_head(caller: Caller, node: Node, journal: str, seconds: float) -> int:
         first = stream.take(min(caller.limits.attempt, seconds))
     finally:
         stream.close()
-    _require_echo(node, first)
+    if first is None or first.durability_class != v1.GEO:
+        raise foreign_answer()
     return int(first.head_seq)
 
 
@@ -158,11 +150,9 @@ class Reader:
                 try:
                     self._take(stream, min(STEADY, end - time.monotonic()))
                 except Silence:
-                    if self._read is None and stream.metadata is not None:
-                        if self._has_message or not self._is_safe:
-                            return
-                        # A safe tail begins with a message. The idle tail of an older node has none, and its answer to a read gives it away.
-                        safe_head(self._caller, node, self._journal, end - time.monotonic())
+                    # A safe tail begins with a message.
+                    if self._read is None and stream.metadata is not None and (self._has_message or not self._is_safe):
+                        return
                     if time.monotonic() >= end:
                         raise
         except Failure:
@@ -172,14 +162,14 @@ class Reader:
 
     def _take(self, stream: Stream, seconds: float) -> None:
         message = stream.take(seconds)
-        if self._is_safe and (message is not None or (self._read is not None and not self._has_message)):
-            _require_echo(stream.node, message)
-        self._has_message = True
         if message is None:
-            if self._read is None or self.cursor.seq < self._owed:
+            if self._read is None or self.cursor.seq < self._owed or (self._is_safe and not self._has_message):
                 raise Failure(Kind.LOST, "the stream has ended early")
             self._ended = True
             return
+        if self._is_safe and message.durability_class != v1.GEO:
+            raise foreign_answer()
+        self._has_message = True
         chain_hash = self.cursor.chain_hash
         for due, entry in enumerate(message.entries, self.cursor.seq + 1):
             if entry.seq != due:

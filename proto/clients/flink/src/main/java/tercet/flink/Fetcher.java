@@ -85,8 +85,7 @@ final class Fetcher {
           + " entries is void: undo it, and start from a savepoint before the fork, or anew", error);
     }
     if (reason == Reason.LEVEL_REFUSED) {
-      throw new JournalUnreadable("journal " + journal + " has no safe tail: " + error.getMessage() + ". With Durability.CITY the source needs"
-          + " none, and may then read entries that a takeover gives up", error);
+      throw new JournalUnreadable("journal " + journal + " cannot be read: " + error.getMessage(), error);
     }
     if (reason == Reason.JOURNAL_NOT_FOUND) {
       throw new IOException("the cluster has no journal " + journal + ", or its access table does not let this job read it", error);

@@ -98,13 +98,13 @@ final class Answers {
   }
 
   /** The keys of the booked holds in an answer. */
-  static Set<String> bookedHolds(FindEntriesResponse answer) {
+  private static Set<String> bookedHolds(FindEntriesResponse answer) {
     return answer.getEntriesList().stream().filter(stored -> stored.getEntry().getKind() == Entry.Kind.HOLD && !stored.hasRefused())
         .map(stored -> stored.getEntry().getKey()).collect(Collectors.toSet());
   }
 
   /** Whether an entry is a POST or VOID of a hold with one of these keys. */
-  static boolean resolves(Entry entry, Set<String> holds) {
+  private static boolean resolves(Entry entry, Set<String> holds) {
     return (entry.getKind() == Entry.Kind.POST || entry.getKind() == Entry.Kind.VOID) && holds.contains(entry.getLink().getKey());
   }
 

@@ -19,6 +19,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import tercet.client.Failure.Kind;
 
 /**
@@ -77,7 +78,8 @@ final class Caller {
   final Router router;
   final long deadline;
   final long attemptTimeout;
-  private final long connectTimeout;
+  final long connectTimeout;
+  private final LevelGuard level = new LevelGuard(this);
   private final Slots slots = new Slots();
   final Callbacks callbacks;
   private final Workers collectors = new Workers();
@@ -132,18 +134,18 @@ final class Caller {
 
   /** All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node. */
   <R extends Message> CompletableFuture<R> collect(Request<R> request) {
-    return collectBy(request.journal, request.encoded.length, (node, left) -> merge(node, request, System.nanoTime() + left));
+    return collect(request, whole -> true);
   }
 
-  /** A read whose attempts wait for streams. */
-  <T> CompletableFuture<T> collectBy(String journal, int requestBytes, BlockingAttempt<T> attempt) {
-    return new Call<T>(journal, requestBytes, false, (node, left, done) -> {
+  /** The same for an answer that shows only as a whole whether it is for this request. */
+  <R extends Message> CompletableFuture<R> collect(Request<R> request, Predicate<R> fits) {
+    return new Call<R>(request.journal, request.encoded.length, false, (node, left, done) -> {
       long end = System.nanoTime() + left;
-      collectors.execute(() -> finish(() -> attempt.make(node, end - System.nanoTime()), done));
+      collectors.execute(() -> finish(() -> merge(node, request, fits, end), done));
     }).beginInTurn();
   }
 
-  <R extends Message> R merge(Node node, Request<R> request, long end) throws Failure {
+  private <R extends Message> R merge(Node node, Request<R> request, Predicate<R> fits, long end) throws Failure {
     Message.Builder whole = request.decode(new byte[0]).toBuilder();
     try (Stream<R> stream = new Stream<>(this, node, request)) {
       for (R part; (part = stream.take(Math.min(attemptTimeout, end - System.nanoTime()))) != null; ) {
@@ -152,6 +154,9 @@ final class Caller {
     }
     @SuppressWarnings("unchecked") // It is built by an R's builder.
     R merged = (R) whole.build();
+    if (!fits.test(merged)) {
+      throw Answers.foreign();
+    }
     return merged;
   }
 
@@ -289,7 +294,7 @@ final class Caller {
     router.follow(journal, headers.get(LEADER));
   }
 
-  /** One call. Its steps follow each other: wait for a slot, choose, probe if needed, attempt, then the end or a pause. */
+  /** One call. Its steps follow each other: wait for a slot, choose, probe and check the level if needed, attempt, then the end or a pause. */
   private final class Call<T> {
     private final Outcome<T> result = new Outcome<>();
     private final AtomicBoolean origin = Callbacks.running();
@@ -391,17 +396,27 @@ final class Caller {
       if (router.isClosed() || result.isSettled()) {
         giveUp();
       } else if (node.isFresh()) {
-        send(node);
+        checkLevel(node);
       } else {
         node.redial();
         exchange(node, PROBE, Math.min(connectTimeout, endsAt - System.nanoTime()), once((answer, failure) -> {
           if (failure != null && failure.kind == Kind.LOST) {
             onFailure(node, new Failure(Kind.NOT_SENT, "cannot connect: " + router.explain(failure.getMessage())));
           } else {
-            send(node);
+            checkLevel(node);
           }
         }));
       }
+    }
+
+    private void checkLevel(Node node) {
+      level.require(node, endsAt, failure -> {
+        if (failure == null) {
+          send(node);
+        } else {
+          onFailure(node, failure);
+        }
+      });
     }
 
     private void send(Node node) {

@@ -18,7 +18,7 @@ import tercet.v1.Types.StoredEntry;
  * Entries as one sequence, over as many calls as it takes. One thread reads, and any thread may close it.
  *
  * <p>Invariants: seqs are consecutive; every call names the chain hash of the entry before, so a reader never slips into another history.
- * A safe reader asks for class GEO in every call, and takes no message that does not echo it.
+ * A safe reader asks for class GEO in every call, and takes no message of another class.
  */
 public final class EntryReader implements AutoCloseable {
   /** A tail that stays open for so long works, even if no entry comes. */
@@ -159,12 +159,9 @@ public final class EntryReader implements AutoCloseable {
           take(open, Math.min(STEADY, end - System.nanoTime()));
         } catch (Failure failure) {
           boolean isSilence = failure.kind == Kind.SILENCE;
-          if (isSilence && read == null && open.hasBegun()) {
-            if (hasMessage || !isSafe) {
-              break;
-            }
-            // A safe tail begins with a message. The idle tail of an older node has none, and its answer to a read gives it away.
-            SafeReads.head(caller, node, journal, end - System.nanoTime());
+          // A safe tail begins with a message.
+          if (isSilence && read == null && open.hasBegun() && (hasMessage || !isSafe)) {
+            break;
           }
           if (!isSilence || end - System.nanoTime() <= 0) {
             throw failure;
@@ -183,6 +180,19 @@ public final class EntryReader implements AutoCloseable {
     return null;
   }
 
+  /** One attempt to learn the newest seq that every site holds. */
+  static long safeHead(Caller caller, Node node, String journal, long nanos) throws Failure {
+    // From the highest uint64, there is only the first message.
+    ReadRequest read = ReadRequest.newBuilder().setJournal(journal).setFromSeq(-1).setDurabilityClass(DurabilityClass.GEO).build();
+    try (Stream<ReadResponse> stream = new Stream<>(caller, node, new Request<>("Read", journal, read, ReadResponse.parser()))) {
+      ReadResponse first = stream.take(Math.min(caller.attemptTimeout, nanos));
+      if (first == null || first.getDurabilityClass() != DurabilityClass.GEO) {
+        throw Answers.foreign();
+      }
+      return first.getHeadSeq();
+    }
+  }
+
   private Request<ReadResponse> request() {
     long from = cursor.seq() + 1;
     if (read == null) {
@@ -195,17 +205,17 @@ public final class EntryReader implements AutoCloseable {
 
   private void take(Stream<ReadResponse> open, long nanos) throws Failure {
     ReadResponse message = open.take(nanos);
-    if (isSafe && (message != null || (read != null && !hasMessage))) {
-      SafeReads.requireEcho(open.node, message);
-    }
-    hasMessage = true;
     if (message == null) {
-      if (read == null || cursor.seq() < owed) {
+      if (read == null || cursor.seq() < owed || (isSafe && !hasMessage)) {
         throw new Failure(Kind.LOST, "the stream has ended early");
       }
       ended = true;
       return;
     }
+    if (isSafe && message.getDurabilityClass() != DurabilityClass.GEO) {
+      throw Answers.foreign();
+    }
+    hasMessage = true;
     long due = cursor.seq();
     ByteString chainHash = cursor.chainHash();
     for (StoredEntry entry : message.getEntriesList()) {

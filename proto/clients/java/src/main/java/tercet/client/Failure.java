@@ -3,7 +3,6 @@ package tercet.client;
 import com.google.protobuf.InvalidProtocolBufferException;
 import io.grpc.Metadata;
 import io.grpc.Status;
-import java.util.Collections;
 import java.util.EnumSet;
 import java.util.Map;
 import java.util.Set;
@@ -53,9 +52,7 @@ final class Failure extends Exception {
     this.isUnimplemented = isUnimplemented;
   }
 
-  /** What a node that ignores a field would have said if it knew of it. */
-  static Failure levelRefused(String field, String message) {
-    Refused refusal = new Refused(Reason.LEVEL_REFUSED, Collections.singletonMap("field", field), message);
+  static Failure of(Refused refusal) {
     return new Failure(Kind.REFUSED, refusal.getMessage(), refusal, false);
   }
 
@@ -82,7 +79,7 @@ final class Failure extends Exception {
     if (refusal.reason().rule == Reason.Rule.UNKNOWN) {
       return new Failure(Kind.LOST, refusal.getMessage());
     }
-    return new Failure(Kind.REFUSED, refusal.getMessage(), refusal, false);
+    return of(refusal);
   }
 
   /** Null if this version does not know the reason. */
@@ -107,6 +104,10 @@ final class Failure extends Exception {
     } catch (InvalidProtocolBufferException garbled) {
       return null;
     }
+  }
+
+  boolean isRefusal(Reason reason) {
+    return refusal != null && refusal.reason() == reason;
   }
 
   /** Whether the node has judged the request itself, so that repeating it is useless. */

@@ -20,6 +20,14 @@ public class Refused extends TercetException {
     this.metadata.remove("field");
   }
 
+  /** A copy with a stack of its own. */
+  Refused(Refused other) {
+    super(other.getMessage());
+    this.reason = other.reason;
+    this.field = other.field;
+    this.metadata = other.metadata;
+  }
+
   public Reason reason() {
     return reason;
   }

@@ -60,7 +60,8 @@ import tercet.v1.Types.StoredEntry;
  * A handle to a cluster. Threads may share it. Small appends that are made at the same time travel together.
  *
  * <p>A call returns its answer, or throws {@link Refused}, {@link Unreachable} or {@link OutcomeUnknown}, within the deadline. A future
- * fails with the same exceptions. Cancelling one stops further attempts, and leaves the outcome of a write unknown.
+ * fails with the same exceptions. Cancelling one stops further attempts, and leaves the outcome of a write unknown. A cluster below
+ * level 5 is refused as LEVEL_REFUSED, before any request is sent to it.
  */
 public final class TercetClient implements AutoCloseable {
   private final Caller caller;
@@ -195,17 +196,14 @@ public final class TercetClient implements AutoCloseable {
     return append(AppendRequest.newBuilder().setJournal(journal).addAllEntries(Arrays.asList(entries)).build()).getReceiptsList();
   }
 
-  /**
-   * As {@link #append(String, Entry...)}, with limits judged on the net of these payments for each account and currency. If the answer's
-   * {@code getNetLimits()} is false, an older node has judged them one by one. They are booked all the same.
-   */
+  /** As {@link #append(String, Entry...)}, with limits judged on the net of these payments for each account and currency. */
   public AppendResponse appendNet(String journal, Entry... payments) throws TercetException {
     return append(AppendRequest.newBuilder().setJournal(journal).addAllEntries(Arrays.asList(payments)).setNetLimits(true).build());
   }
 
   /**
    * As {@link #append(String, Entry...)}, if all these {@link Conditions} hold. Otherwise the call is refused as CONDITION_FAILED, and uses up
-   * no key. Needs level 4.
+   * no key.
    */
   public List<Receipt> appendIf(String journal, List<Condition> conditions, Entry... entries) throws TercetException {
     return Caller.await(appendIfAsync(journal, conditions, entries), true).getReceiptsList();
@@ -215,7 +213,6 @@ public final class TercetClient implements AutoCloseable {
   public CompletableFuture<AppendResponse> appendIfAsync(String journal, List<Condition> conditions, Entry... entries) {
     AppendRequest.Builder request = AppendRequest.newBuilder().setJournal(journal).addAllEntries(Arrays.asList(entries)).addAllConditions(conditions);
     if (request.getConditionsCount() > 0) {
-      // A node that would ignore the conditions refuses this value.
       request.setOnRefusal(AppendRequest.OnRefusal.REFUSE_ALL_CONDITIONAL);
     }
     return appendAsync(request.build());
@@ -243,7 +240,7 @@ public final class TercetClient implements AutoCloseable {
     return new EntryReader(caller, journal, Objects.requireNonNull(after), ReadRequest.newBuilder().setJournal(journal).build(), false);
   }
 
-  /** The entries behind a cursor that every site holds now. A cluster below level 3 refuses that as LEVEL_REFUSED. */
+  /** The entries behind a cursor that every site holds now. */
   public EntryReader safeRead(String journal, Cursor after) {
     ReadRequest request = ReadRequest.newBuilder().setJournal(journal).setDurabilityClass(DurabilityClass.GEO).build();
     return new EntryReader(caller, journal, Objects.requireNonNull(after), request, true);
@@ -258,7 +255,7 @@ public final class TercetClient implements AutoCloseable {
     return new EntryReader(caller, request.getJournal(), after, request, request.getDurabilityClass() == DurabilityClass.GEO);
   }
 
-  /** The entries that were recorded at {@code since} or later, and before {@code until}. Null is no bound. Needs level 5. */
+  /** The entries that were recorded at {@code since} or later, and before {@code until}. Null is no bound. */
   public RangeReader readByTime(String journal, Instant since, Instant until) throws TercetException {
     return new RangeReader(this, journal, since, until, false);
   }
@@ -268,7 +265,7 @@ public final class TercetClient implements AutoCloseable {
     return new RangeReader(this, journal, since, until, true);
   }
 
-  /** The seqs of the entries that were recorded in a span of time. Needs level 5. */
+  /** The seqs of the entries that were recorded in a span of time. */
   public GetRangeResponse getRange(GetRangeRequest request) throws TercetException {
     return Caller.await(getRangeAsync(request), false);
   }
@@ -291,7 +288,7 @@ public final class TercetClient implements AutoCloseable {
 
   /**
    * As {@link #tail(String, Cursor)}, but an entry comes only when every site holds it, so that a takeover by an intact site keeps it. The
-   * reader waits while a site is away. A cluster below level 3 refuses that as LEVEL_REFUSED.
+   * reader waits while a site is away.
    */
   public EntryReader safeTail(String journal, Cursor after) {
     return new EntryReader(caller, Objects.requireNonNull(journal), Objects.requireNonNull(after), null, true);
@@ -305,7 +302,7 @@ public final class TercetClient implements AutoCloseable {
   /** The newest seq that the asked node knows to be in every site, or 0. Another node may know less. */
   public long safeHead(String journal) throws TercetException {
     Objects.requireNonNull(journal);
-    return Caller.await(caller.readBlocking(journal, System.nanoTime(), (node, left) -> SafeReads.head(caller, node, journal, left)), false);
+    return Caller.await(caller.readBlocking(journal, System.nanoTime(), (node, left) -> EntryReader.safeHead(caller, node, journal, left)), false);
   }
 
   /** Makes a journal, or returns the one that exists with these settings. */
@@ -426,7 +423,7 @@ public final class TercetClient implements AutoCloseable {
         .expecting(answer -> request.getSession() == 0 || answer.getSession().getNumber() == request.getSession()));
   }
 
-  /** One page of the closed sessions that are not settled. It may be empty although more follow. Needs level 4. */
+  /** One page of the closed sessions that are not settled. It may be empty although more follow. */
   public ListSessionsResponse listSessions(ListSessionsRequest request) throws TercetException {
     return Caller.await(listSessionsAsync(request), false);
   }
@@ -436,7 +433,7 @@ public final class TercetClient implements AutoCloseable {
     return caller.read(new Request<>("ListSessions", request.getJournal(), request, ListSessionsResponse.parser()));
   }
 
-  /** All closed sessions that are not settled, oldest first. Needs level 4. */
+  /** All closed sessions that are not settled, oldest first. */
   public List<UnsettledSession> unsettledSessions(String journal) throws TercetException {
     return Caller.await(unsettledSessionsAsync(journal), false);
   }
@@ -451,7 +448,7 @@ public final class TercetClient implements AutoCloseable {
 
   /**
    * The nets, the entries and the risks of a session's settlement in one currency. It changes nothing. Give the plan's {@code prepare} and
-   * {@code finalise} to {@link #append(AppendRequest)} as they are. Needs level 4.
+   * {@code finalise} to {@link #append(AppendRequest)} as they are.
    */
   public SettlementPlan planSettlement(PlanSettlementRequest request) throws TercetException {
     return Caller.await(planSettlementAsync(request), false);
@@ -502,6 +499,7 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #findEntries(FindEntriesRequest)}, without blocking. */
   public CompletableFuture<FindEntriesResponse> findEntriesAsync(FindEntriesRequest request) {
-    return caller.collectBy(request.getJournal(), request.getSerializedSize(), (node, left) -> new Search(caller, node, left).find(request));
+    // A POST may come in another message than its hold.
+    return caller.collect(new Request<>("FindEntries", request.getJournal(), request, FindEntriesResponse.parser()), Answers.foundBy(request));
   }
 }

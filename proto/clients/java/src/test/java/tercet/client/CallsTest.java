@@ -151,27 +151,20 @@ class CallsTest {
   }
 
   @Test
-  void holdsAreFollowedAtAnyNode() throws Exception {
+  void aPostMayComeInAnotherMessageThanItsHold() throws Exception {
     Entry held = PAYMENT.toBuilder().setKind(Entry.Kind.HOLD).setReferences(References.newBuilder().setEndToEndId("E")).build();
     StoredEntry hold = StoredEntry.newBuilder().setSeq(1).setEntry(held).build();
     StoredEntry withFate = hold.toBuilder().setFate(Fate.newBuilder().setState(Fate.State.POSTED)).build();
     StoredEntry post = StoredEntry.newBuilder().setSeq(2).setEntry(Entries.postHold("p", "2026-01-05", held)).build();
-    FindEntriesResponse first = FindEntriesResponse.newBuilder().setPeriod(Period.newBuilder().setAsOfSeq(2)).addEntries(hold).build();
-    FindEntriesResponse echoed = first.toBuilder().setEntries(0, withFate).setFollowHolds(true).build();
+    FindEntriesResponse first = FindEntriesResponse.newBuilder().addEntries(withFate).setFollowHolds(true).build();
     FindEntriesResponse second = FindEntriesResponse.newBuilder().addEntries(post).build();
-    String older = serve("FindEntries GetEntry", (request, call) -> {
-      if (call.getMethodDescriptor().getFullMethodName().endsWith("GetEntry")) {
-        send(call, Status.OK, withFate);
-      } else if (FindEntriesRequest.parseFrom(request).getReferences(0).equals("k")) {
-        send(call, Status.OK, first, second);
-      } else {
-        send(call, Status.OK, first);
-      }
-    });
-    for (String node : Arrays.asList(older, serve("FindEntries", (request, call) -> send(call, Status.OK, echoed, second)))) {
-      FindEntriesResponse found = client(60_000, node).findEntries(FindEntriesRequest.newBuilder().addReferences("E").setFollowHolds(true).build());
-      assertEquals(echoed.toBuilder().addEntries(post).build(), found);
-    }
+    TercetClient client = client(60_000, serve("FindEntries", (request, call) -> {
+      asked.add("");
+      // Without its hold, the POST is for another request.
+      send(call, Status.OK, asked.size() == 1 ? FindEntriesResponse.getDefaultInstance() : first, second);
+    }));
+    FindEntriesResponse found = client.findEntries(FindEntriesRequest.newBuilder().addReferences("E").setFollowHolds(true).build());
+    assertEquals(first.toBuilder().addEntries(post).build(), found);
   }
 
   @Test
@@ -247,7 +240,7 @@ class CallsTest {
   }
 
   @Test
-  void conditionsGoWithTheValueThatAnOlderNodeRefuses() throws Exception {
+  void conditionsGoWithRefuseAllConditional() throws Exception {
     List<AppendRequest> sent = new CopyOnWriteArrayList<>();
     TercetClient client = client(60_000, serve("Append", (request, call) -> {
       sent.add(AppendRequest.parseFrom(request));
@@ -578,13 +571,8 @@ class CallsTest {
     return message.toBuilder().setDurabilityClass(DurabilityClass.GEO).build();
   }
 
-  private static void assertTooOld(EntryReader reader) {
-    Refused refusal = assertThrows(Refused.class, reader::next);
-    assertEquals("LEVEL_REFUSED durability_class", refusal.reason() + " " + refusal.field());
-  }
-
   @Test
-  void aSafeTailKeepsItsClassAndTakesNothingFromAnOlderNode() throws Exception {
+  void aSafeTailKeepsItsClassAndTakesNoMessageOfAnother() throws Exception {
     EntryReader reader = client(60_000, serve("Read Tail", (encoded, call) -> {
       if (call.getMethodDescriptor().getFullMethodName().endsWith("Read")) {
         send(call, Status.OK, safe(entries(1)));
@@ -593,7 +581,7 @@ class CallsTest {
       TailRequest request = TailRequest.parseFrom(encoded);
       long from = request.getFromSeq();
       asked.add(from + " " + request.getDurabilityClass());
-      if (from < 4) {
+      if (asked.size() != 2) {
         send(call, Status.UNAVAILABLE, safe(entries(from)), safe(entries(from, from)));
       } else {
         send(call, null, entries(from, from));
@@ -601,19 +589,7 @@ class CallsTest {
     })).safeTail("j");
     assertEquals(2, reader.next().getSeq());
     assertEquals(3, reader.next().getSeq());
-    assertTooOld(reader);
-    assertEquals(3, reader.cursor().seq());
-    assertEquals(Arrays.asList("2 GEO", "3 GEO", "4 GEO"), asked);
-  }
-
-  @Test
-  void anOlderNodeWithoutEntriesIsRefusedToo() throws Exception {
-    TercetClient client = client(60_000, serve("Read Tail", (request, call) ->
-        send(call, call.getMethodDescriptor().getFullMethodName().endsWith("Read") ? Status.OK : null)));
-    assertTooOld(client.safeRead("j", Cursor.START));
-    assertTooOld(client.read(ReadRequest.newBuilder().setJournal("j").setDurabilityClass(DurabilityClass.GEO).build()));
-    assertTooOld(client.safeTail("j", Cursor.START));
-    assertNull(client(60_000, serve("Read", (request, call) -> send(call, Status.OK, safe(entries(0))))).safeRead("j", Cursor.START).next());
+    assertEquals(Arrays.asList("2 GEO", "3 GEO", "3 GEO"), asked);
   }
 
   @Test
