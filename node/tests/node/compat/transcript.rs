@@ -103,7 +103,7 @@ struct Run {
     fields: BTreeSet<String>,
     /// The file in the archive with what the release has answered.
     values: Option<String>,
-    /// Fields of `values` that are not compared, because today's program appends other entries before them than the release did.
+    /// Fields of `values` that are not compared, because level 5 records rejections and deliveries in entries that the release did not append.
     #[serde(default)]
     except: BTreeSet<String>,
 }
