@@ -90,9 +90,9 @@ def a_long_log_at_a_low_limit(dir):
 
 def shortages(dir):
     with Cluster(dir, storage=STORAGE) as cluster:
-        # No unit can be written, so the log keeps its segments, and only they can take more descriptors.
+        # A file in place of the units' folder stops archiving. So the log keeps its segments, and only they can take more descriptors.
         for node in cluster:
-            (node.dir / "archive/0").rename(node.dir / "archive-0")
+            (node.dir / "archive").mkdir(mode=0o700, exist_ok=True)
             (node.dir / "archive/0").touch()
         sender = Sender(cluster)
         append, leader = sender.append, sender.leader
@@ -108,7 +108,6 @@ def shortages(dir):
         for node in cluster:
             limit(node, None)
             (node.dir / "archive/0").unlink()
-            (node.dir / "archive-0").rename(node.dir / "archive/0")
 
         leader = cluster.leader()
         # Not one is left, not even one that is closed meanwhile, and the next segment cannot be made: refused, before anything is

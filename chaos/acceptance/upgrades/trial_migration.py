@@ -3,7 +3,7 @@
 import json
 import tomllib
 
-from kit import DAY, ROOT, TERCET, Cluster, Node, finished, run_tercet, wait_for
+from kit import DAY, ROOT, TERCET, Cluster, Node, finished, json_lines, run_tercet, wait_for
 from kit.delivery import A, B
 from kit.held_payments import Switch
 from kit.settlement import pay
@@ -41,7 +41,7 @@ class RecordedSwitch(Switch):
         self.node, self.dir, self.name, self.count, self.date = node, dir, name, 0, DAY
 
     def booked(self, kind):
-        return [one for one in self.rows("read") if one["entry"]["kind"] == kind]
+        return [one for one in json_lines(self.tercet("read")[0]) if one["entry"]["kind"] == kind]
 
     def refund(self, post, id, code=0):
         target = self.booked("POST")[post]
