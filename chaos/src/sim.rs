@@ -33,7 +33,6 @@ mod folder;
 pub mod geo;
 mod house;
 pub mod invariants;
-mod known_facts;
 mod known_keys;
 mod local;
 mod members;
@@ -288,10 +287,10 @@ impl Clients {
 }
 
 async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> Result<Happened, String> {
-    let level = if archive.raise_at_ms == 0 { level::SPOKEN } else { level::FIRST };
+    let level = if archive.raise_at_ms == 0 { level::SPOKEN } else { level::OLDEST };
     cluster.form_at(level).await?;
     let prober = Prober::new(cluster).await?;
-    Box::pin(Variation::of(plan.seed).episode.run(&prober, level)).await?;
+    Box::pin(Variation::of(plan.seed).episode.run(&prober)).await?;
     let clients = Clients::start(cluster, plan);
     archive::faults::start(cluster, archive, plan.faulty_ms);
     let in_force = Arc::<faults::InForce>::default();
@@ -372,7 +371,7 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> R
     for (group, ((auditor, reader), carried_on)) in (0..).zip(auditors.iter().zip(carried_on)) {
         let logs = cluster.settled(group, &voters, SETTLE).await?;
         if let Some(log) = logs.first() {
-            auditor.judge(log, carried_on, level)?;
+            auditor.judge(log, carried_on)?;
             if carried_on.is_none() {
                 reader.reaches(log.entries.len() as u64, SETTLE).await?;
             }

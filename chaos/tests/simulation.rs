@@ -194,7 +194,7 @@ fn a_settlement_and_a_seal_that_a_takeover_loses_are_repeated() {
     assert!(tally.contains(" takeovers lost ") && !tally.contains(" 0 "), "{tally}");
 }
 
-/// A cluster grows at level 1 and is raised twice. Then a unit and a table rot, a node ends within a step, and one comes back without its index.
+/// A cluster is raised under load. Then a unit and a table rot, a node ends within a step, and one comes back without its index.
 #[test]
 fn a_run_reaches_every_path_of_the_archive() {
     let archive = r#"
@@ -203,7 +203,6 @@ unit_bytes = 2048
 block_bytes = 512
 checkpoint_bytes = 4096
 raise_at_ms = 2000
-stays_at_level_two = true
 lead_without_units = true
 faults = [
     { at_ms = 3000, for_ms = 1500, kind = "power-loss-at-step", nodes = ["a2"], path = "archive", amount = 5 },
@@ -227,8 +226,8 @@ faults = [
     };
     let (outcome, counts) = tercet_chaos::sim::run_with_archive(&plan, &archive, None).expect("it runs");
     assert_eq!(outcome.violations, [""; 0]);
-    use Counted::{Conversion, Copy, Crash, Damage, Holds, Merge, Purge, Repair, Table, Unit};
-    for what in [Unit, Purge, Table, Merge, Conversion, Holds, Copy, Crash, Damage, Repair] {
+    use Counted::{Copy, Crash, Damage, Merge, Purge, Repair, Table, Unit};
+    for what in [Unit, Purge, Table, Merge, Copy, Crash, Damage, Repair] {
         assert!(counts.of(what) > 0, "{what:?}: {counts}");
     }
 }

@@ -5,23 +5,24 @@
 //! nothing runs on or takes memory beyond what they hold; what decodes encodes to the same bytes.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
 use tercet_ledger::ledger::{
-    Command, CommandView, IndexFault, KeyIndex, Ledger, Pair, ProposalBuilder, ProposalHeader, ProposalView,
+    Command, CommandView, Ledger, Pair, ProposalBuilder, ProposalHeader, ProposalView,
 };
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalSettings};
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::{DurabilityClass, PeerAppendRequest, PeerLogEntry};
+use tercet_replica::keys::{SledKeys, checkpoint_offline, open_stored};
 use tercet_replica::raft::codec::{
     decode_membership, decode_vote, encode_membership, encode_vote, entry_from_wire, entry_to_wire,
     from_record, log_id_from_wire, log_id_to_wire, to_record, vote_from_wire, vote_to_wire,
 };
 use tercet_replica::raft::snapshot::{decode_pairs, encode_pairs};
 use tercet_storage::LogRecord;
+use tercet_storage::index::Index;
 
 /// The group of the bodies.
 pub(crate) const GROUP: u32 = 1;
@@ -74,8 +75,7 @@ pub(crate) fn append_message(bytes: &[u8]) {
 pub(crate) fn snapshot(bytes: &[u8]) {
     let Ok(pairs) = decode_pairs(bytes) else { return };
     assert_eq!(encode_pairs(&pairs).expect("it was encoded"), bytes);
-    let index = MapIndex(pairs.into_iter().collect());
-    if let Ok(ledger) = Ledger::restore(GROUP, Arc::new(index)) {
+    if let Ok(ledger) = open_stored(&index_of(pairs), GROUP) {
         // Found or not, intact or not: never a panic.
         drop(ledger.locate(JOURNAL, 1));
         drop(ledger.locate(JOURNAL, u64::MAX));
@@ -94,14 +94,14 @@ pub(crate) fn proposal(bytes: &[u8]) {
             }
         }
     }
-    let mut ledger = Ledger::new(GROUP, Arc::new(MapIndex::default()));
+    let index = index_of([]);
+    let mut ledger = Ledger::new(GROUP, Arc::new(SledKeys(index.clone())));
     let outcomes = ledger.apply(1, 1, &first_proposal()).expect("a valid proposal");
     assert_eq!(outcomes.len(), 1);
     // What cannot be read ends the ledger; what can is applied or refused, and can be checkpointed.
     if ledger.apply(1, 2, bytes).is_ok() {
-        let writes = ledger.whole_checkpoint().expect("something has been applied").to_writes();
-        let pairs = writes.into_iter().filter_map(|(key, value)| Some((key, value?)));
-        let restored = Ledger::restore(GROUP, Arc::new(MapIndex(pairs.collect())));
+        checkpoint_offline(&mut ledger, &index).expect("a checkpoint is written");
+        let restored = open_stored(&index, GROUP);
         assert_eq!(restored.expect("what a checkpoint writes can be read").applied(), Some((1, 2)));
     }
 }
@@ -131,30 +131,10 @@ pub(crate) fn first_proposal() -> Bytes {
     builder.finish()
 }
 
-/// An index in memory.
-#[derive(Default)]
-pub(crate) struct MapIndex(pub(crate) BTreeMap<Vec<u8>, Vec<u8>>);
-
-impl KeyIndex for MapIndex {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexFault> {
-        Ok(self.0.get(key).cloned())
-    }
-
-    fn floor(&self, prefix: &[u8], key: &[u8]) -> Result<Option<Pair>, IndexFault> {
-        let range = (Bound::Included(prefix), Bound::Included(key));
-        Ok(self.0.range::<[u8], _>(range).next_back().map(|(key, value)| (key.clone(), value.clone())))
-    }
-
-    fn scan_prefix(
-        &self,
-        prefix: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), IndexFault> {
-        for (key, value) in self.0.iter().filter(|(key, _)| key.starts_with(prefix)) {
-            if !each(key, value) {
-                break;
-            }
-        }
-        Ok(())
-    }
+/// An index in memory with these rows.
+pub(crate) fn index_of(rows: impl IntoIterator<Item = Pair>) -> Arc<Index> {
+    let index = Index::in_memory();
+    let rows: BTreeMap<_, _> = rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
+    index.commit(rows.into_iter().collect()).expect("sorted rows");
+    Arc::new(index)
 }

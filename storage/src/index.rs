@@ -186,13 +186,14 @@ impl Index {
         Ok(index)
     }
 
-    /// An index in memory, for the simulation.
+    /// An index in memory, with its tables, for the simulation.
     pub fn in_memory() -> Index {
+        let tables = Tables::new(Arc::new(crate::folder::SimFolder::new(0)), TableOptions::default());
         Index {
             store: Store::Memory(RwLock::default()),
             cipher: None,
             moved_aside: None,
-            tables: RwLock::default(),
+            tables: RwLock::new(Some(Arc::new(tables))),
         }
     }
 
@@ -247,17 +248,6 @@ impl Index {
         match &self.cipher {
             Some(cipher) => cipher.get(&self.store, key),
             None => self.store.get(key),
-        }
-    }
-
-    /// The greatest key at or below `key` that begins with `prefix`, with its value.
-    pub fn floor(&self, prefix: &[u8], key: &[u8]) -> Result<Option<KeyValue>, IndexError> {
-        if key < prefix {
-            return Ok(None);
-        }
-        match &self.cipher {
-            Some(cipher) => cipher.floor(&self.store, prefix, key),
-            None => self.store.floor(prefix, key),
         }
     }
 
@@ -448,9 +438,14 @@ fn free_bytes(dir: &Path) -> Option<u64> {
     Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
+/// The free space that a commit of so many bytes needs, if it is to leave `spare_bytes`.
+pub const fn room_for_commit(bytes: u64, spare_bytes: u64) -> u64 {
+    bytes.saturating_mul(GROWTH).saturating_add(spare_bytes)
+}
+
 /// Checks that there is space for a commit of this size. If the free space is unknown, sled has to find out.
 fn find_room(free_bytes: Option<u64>, bytes: u64, spare_bytes: u64) -> Result<(), IndexError> {
-    let wanted_bytes = bytes.saturating_mul(GROWTH).saturating_add(spare_bytes);
+    let wanted_bytes = room_for_commit(bytes, spare_bytes);
     match free_bytes {
         Some(free_bytes) if free_bytes < wanted_bytes => Err(IndexError::Full { free_bytes, wanted_bytes }),
         _ => Ok(()),
@@ -547,15 +542,6 @@ mod tests {
             index.commit(vec![put("a1", "1"), put("a3", "3"), put("b1", "x")]).unwrap();
             assert_eq!(index.get(b"a1").unwrap(), Some(b"1".to_vec()));
             assert_eq!(index.get(b"a2").unwrap(), None);
-            let floor = |prefix: &str, key: &str| {
-                let found = index.floor(prefix.as_bytes(), key.as_bytes()).unwrap();
-                found.map(|(key, _)| String::from_utf8(key).unwrap())
-            };
-            assert_eq!(floor("a", "a0"), None);
-            assert_eq!(floor("a", "a1").as_deref(), Some("a1"));
-            assert_eq!(floor("a", "a2").as_deref(), Some("a1"));
-            assert_eq!(floor("a", "zzz"), None, "the nearest below has another prefix");
-            assert_eq!(floor("b", "a9"), None);
             let mut seen = Vec::new();
             index
                 .scan_prefix(b"a", &mut |key, _| {
@@ -599,7 +585,6 @@ mod tests {
             })
             .unwrap();
         assert_eq!(count, 5_000);
-        assert_eq!(index.floor(b"k", b"k02500x").unwrap().unwrap().0, b"k02500".to_vec());
     }
 
     #[test]
@@ -769,7 +754,7 @@ mod tests {
         let mut part = sled::Batch::default();
         part.insert(b"a2", b"part");
         store.opened(&mut store.handle()).unwrap().apply_batch(part).unwrap();
-        assert_eq!(index.floor(b"a", b"a9").unwrap(), Some((b"a2".to_vec(), b"part".to_vec())));
+        assert_eq!(index.get(b"a2").unwrap(), Some(b"part".to_vec()));
         index.scan_prefix(b"a", &mut |_, _| true).unwrap();
         assert_eq!(found_after_a_crash(&dir, b"a1"), Some(b"whole".to_vec()));
         assert_eq!(found_after_a_crash(&dir, b"a2"), None);

@@ -86,7 +86,6 @@ mutants! {
     RowLostInMerge "row-lost-in-merge": "a merge of tables loses a key, and its result is not compared",
     BadPageIsNew "bad-page-is-new": "a key whose page cannot be read counts as new",
     TableListedEarly "table-listed-early": "a table is listed although it is not synced",
-    RunDeletedEarly "run-deleted-early": "a run of keys is deleted before its table is in use",
     UnreadableUnitAbsent "unreadable-unit-absent": "a node that is asked for an entry of an unreadable unit says that it never had it",
     ReadyIgnored "ready-ignored": "a start does not finish a copy that is ready",
     CopyBeforeFloor "copy-before-floor": "an empty node copies a group before its floor is set",

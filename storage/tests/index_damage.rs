@@ -78,7 +78,6 @@ fn use_it(dir: &Path) -> Result<bool, IndexError> {
         true
     })?;
     assert!(!is_aside || (count == 0 && batch.is_none()), "what took a damaged index's place is empty");
-    index.floor(b"key", b"key 5")?;
     index.commit(vec![(b"key 0".to_vec(), Some(vec![1]))])?;
     Ok(is_aside)
 }

@@ -22,12 +22,10 @@ pub struct ArchivePlan {
     pub unit_bytes: u64,
     /// The same for a block.
     pub block_bytes: usize,
-    /// The same for a checkpoint, which makes a run or a table.
+    /// The same for a checkpoint, which makes a table.
     pub checkpoint_bytes: u64,
     /// When the cluster is raised to the newest level, counted like a fault's time. 0: before it has a journal.
     pub raise_at_ms: u64,
-    /// Whether it is raised to level 2 at half of that time, so that the second raise finds ended holds in the index.
-    pub stays_at_level_two: bool,
     /// When everything is healed, a node leads that has lost its old units.
     pub lead_without_units: bool,
     /// If the city is lost: a remote node comes back without its index this long before, so that it copies meanwhile. 0: none does.
@@ -86,7 +84,6 @@ impl Default for ArchivePlan {
             block_bytes: 2 << 10,
             checkpoint_bytes: 16 << 10,
             raise_at_ms: 0,
-            stays_at_level_two: false,
             lead_without_units: false,
             copy_before_loss_ms: 0,
             faults: Vec::new(),
@@ -109,7 +106,6 @@ impl ArchivePlan {
         let mut draw = Draw { rng, nodes, faults: Vec::new() };
         if is_old {
             for _ in 0..2 {
-                // The conversion begins at once.
                 draw.crash(raise_at_ms, "tables", 120);
             }
         }
@@ -127,7 +123,6 @@ impl ArchivePlan {
             block_bytes,
             checkpoint_bytes,
             raise_at_ms,
-            stays_at_level_two: is_old && raise_at_ms.is_multiple_of(2),
             lead_without_units,
             copy_before_loss_ms,
             faults,

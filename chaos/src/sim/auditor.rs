@@ -48,16 +48,11 @@ impl Auditor {
         Self { pages, _asking: asking }
     }
 
-    /// Compares the pages with the replicas' final log, perhaps after a takeover. `first_level` is the level at which the cluster began.
+    /// Compares the pages with the replicas' final log, perhaps after a takeover.
     ///
     /// # Errors
     /// The first page that cannot be right.
-    pub(super) fn judge(
-        &self,
-        log: &FinalLog,
-        takeover: Option<Takeover>,
-        first_level: u16,
-    ) -> Result<(), String> {
+    pub(super) fn judge(&self, log: &FinalLog, takeover: Option<Takeover>) -> Result<(), String> {
         let mut pages = self.pages.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Takeover { t, seq }) = takeover {
             // Pages with entries that only the lost city had do not count.
@@ -99,10 +94,7 @@ impl Auditor {
             let _judged = oracle.end_request();
             for row in &page.shown.balances {
                 let place = (row.account.clone(), row.currency.clone());
-                // Below level 4, a checkpoint does not keep this figure for a change that is not placed.
-                let is_stated = first_level >= 4 || !row.available_to_hold.is_empty();
-                let available =
-                    [oracle.available(&place), oracle.available_to_hold(&place).filter(|_| is_stated)];
+                let available = [oracle.available(&place), oracle.available_to_hold(&place)];
                 if available != [&row.available, &row.available_to_hold].map(|stated| stated.parse().ok()) {
                     return Err(
                         page.wrong(&format!("stated {row:?}, and {available:?} is available by the rules"))

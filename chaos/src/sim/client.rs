@@ -147,13 +147,6 @@ impl SimLedger {
         self.call(&requests, appended_many).await.unwrap_or_default()
     }
 
-    /// The same on a stream.
-    pub(super) async fn stream(&self, requests: Vec<v1::AppendRequest>) -> Vec<StreamAnswer> {
-        self.call(&requests, |desk, requests| streamed(desk, requests).map(Ok).boxed())
-            .await
-            .unwrap_or_default()
-    }
-
     /// One attempt of a read. Returns the number of its entries.
     pub(super) async fn count_read(&self, request: &v1::ReadRequest) -> Result<u64, Refusal> {
         self.call(request, counted).await

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tercet_ledger::ledger::{Command, Ledger, PreparedCommand, Registered, Totals};
 use tercet_proto::v1;
-use tercet_replica::level::{SETTLEMENT, SPOKEN};
+use tercet_replica::level::SPOKEN;
 use tercet_replica::raft::group::{Group, Members};
 use tercet_replica::raft::proposer::Proposed;
 use tercet_replica::requests::reader::Reader;
@@ -255,11 +255,6 @@ impl Cluster {
     /// Proposes the newest level, and returns whether that is carried out.
     pub(super) async fn raise_level(&self) -> bool {
         self.propose(&Command::RaiseLevel { level: SPOKEN, outside: Vec::new() }).await
-    }
-
-    /// The same for level 2.
-    pub(super) async fn raise_to_two(&self) -> bool {
-        self.propose(&Command::RaiseLevel { level: SETTLEMENT, outside: Vec::new() }).await
     }
 
     /// Tells group 0 of the topology, as the controller does.

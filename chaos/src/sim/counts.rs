@@ -15,8 +15,6 @@ pub enum Counted {
     Table,
     /// Tables were merged.
     Merge,
-    /// A node has turned the keys of level 1 into tables.
-    Conversion,
     /// A copy has become ready.
     Copy,
     /// A node has ended at a chosen step in its folder.
@@ -25,8 +23,6 @@ pub enum Counted {
     Damage,
     /// A damaged unit was replaced.
     Repair,
-    /// A node has moved the facts of level 2 into tables, with ended holds among them.
-    Holds,
 }
 
 /// The counts of one or more runs.
@@ -58,8 +54,6 @@ impl fmt::Display for Counts {
             (Counted::Purge, "purges"),
             (Counted::Table, "tables"),
             (Counted::Merge, "merges"),
-            (Counted::Conversion, "conversions"),
-            (Counted::Holds, "conversions of ended holds"),
             (Counted::Copy, "copies"),
             (Counted::Crash, "crashes at a step"),
             (Counted::Damage, "damaged files"),

@@ -23,17 +23,12 @@ use super::variation::Episode;
 const AMPLE: Duration = Duration::from_secs(60);
 
 impl Episode {
-    /// Runs it on a cluster at `level`.
-    pub(super) async fn run(self, prober: &Prober, level: u16) -> Result<(), Unmet> {
+    /// Runs it.
+    pub(super) async fn run(self, prober: &Prober) -> Result<(), Unmet> {
         let cluster = &*prober.cluster;
         let rng = &mut SmallRng::seed_from_u64(cluster.common.seed ^ 0x6570_6973);
         cluster.trace().event(format_args!("the episode {self:?} begins"));
-        bundles::levels(prober, level).await?;
         match self {
-            // Probes and reads of class geo came after the first level.
-            Self::Forecast | Self::RestartWithoutRemote if level == tercet_replica::level::FIRST => {
-                availability::slow_failover(prober, rng).await?;
-            }
             Self::SlowFailover => availability::slow_failover(prober, rng).await?,
             Self::Forecast => availability::forecast(prober, rng).await?,
             Self::ThinLine => availability::thin_line(prober, rng).await?,

@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use tercet_ledger::ledger::Cluster;
 use tercet_replica::epoch::{Epoch, Standing};
-use tercet_replica::level;
 use tercet_replica::raft::runtime::Scope;
 use tercet_replica::replica::Replica;
 use tercet_replica::replica::copy::READY;
@@ -39,8 +38,8 @@ pub(in crate::sim) struct Directory {
     noted: Mutex<Noted>,
     crash: Mutex<Option<CrashPoint>>,
     pub(in crate::sim) crashed: Notify,
-    /// The cluster's topology just after its raise. All nodes share it.
-    pub(in crate::sim) raised: Arc<OnceLock<Cluster>>,
+    /// The cluster's topology just after its forming. All nodes share it.
+    pub(in crate::sim) formed: Arc<OnceLock<Cluster>>,
 }
 
 /// See [`Directory`].
@@ -65,7 +64,7 @@ impl Noted {
 impl Directory {
     /// An empty directory in the same cluster.
     pub(in crate::sim) fn beside(&self) -> Self {
-        Self { raised: self.raised.clone(), ..Self::default() }
+        Self { formed: self.formed.clone(), ..Self::default() }
     }
 
     pub(in crate::sim) fn noted(&self) -> MutexGuard<'_, Noted> {
@@ -171,10 +170,10 @@ impl WatchedFolder {
         let had_ended = self.0.has_ended.swap(true, Ordering::Relaxed);
         let Some(replica) = self.0.replica().filter(|_| !had_ended) else { return };
         let (topology, directory) = (&replica.topology, &self.0.directory);
-        // A copy has brought the level, and group 0 has not applied it yet.
-        let is_copied = topology.kept_level() > topology.level();
+        // A copy has brought the topology, and group 0 has not applied it yet.
+        let is_copied = topology.is_stored() && topology.cluster().is_none();
         directory.noted().topology =
-            if is_copied { directory.raised.get().cloned() } else { topology.cluster().as_deref().cloned() };
+            if is_copied { directory.formed.get().cloned() } else { topology.cluster().as_deref().cloned() };
     }
 
     pub(in crate::sim) fn has_ended(&self) -> bool {
@@ -224,15 +223,6 @@ impl Run {
         self.replica.get()?.upgrade()
     }
 
-    /// Units and tables need a directory that the released version refuses. That version ignores what a copy has fetched.
-    fn check_level(&self, path: &str) {
-        let kept = || self.directory.noted().topology.as_ref().map_or(level::FIRST, |cluster| cluster.level);
-        let level = self.replica().map_or_else(kept, |replica| replica.topology.kept_level());
-        if level < level::SETTLEMENT && (path == READY || !path.starts_with("incoming/")) {
-            self.common.witness.violated(format!("level: {} writes {path} at level {level}", self.name));
-        }
-    }
-
     /// A copy is to be installed.
     fn on_ready(&self) {
         self.common.witness.count(Counted::Copy);
@@ -249,7 +239,6 @@ impl Run {
     fn on_named(&self, path: &str, is_own: bool) {
         let witness = &self.common.witness;
         self.common.net.trace().event(format_args!("{} has {path}", self.name));
-        self.check_level(path);
         if path == READY {
             self.on_ready();
         } else if is_table(path) && is_own {
@@ -301,7 +290,6 @@ impl Folder for WatchedFolder {
     }
 
     fn create(&self, path: &str) -> io::Result<Box<dyn Writer>> {
-        self.0.check_level(path);
         Ok(self.writer(path, self.step("create", path, |files| files.create(path))?))
     }
 

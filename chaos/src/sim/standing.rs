@@ -12,8 +12,6 @@ use tercet_replica::replica::groups::Standing;
 
 use super::common::Common;
 use super::counts::Counted;
-use super::known_facts::watch_facts;
-use super::known_keys::watch_conversion;
 use super::net::Target;
 
 /// How often a node's progress is compared with that of others.
@@ -97,8 +95,6 @@ impl Standings {
             }
         });
         self.watch_gate(group);
-        self.scope.spawn(watch_facts(self.replica.clone(), group.clone(), self.common.witness.clone()));
-        self.scope.spawn(watch_conversion(self.replica.clone(), group.clone(), self.common.witness.clone()));
         let witness = self.common.witness.clone();
         let (group, log) = (group.clone(), self.replica.log().clone());
         self.scope.spawn(async move {

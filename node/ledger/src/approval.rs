@@ -37,9 +37,6 @@ pub const ASKED_BYTES_MAX: usize = 44 << 10;
 /// The most calls in it: a member of so many groups.
 #[doc(hidden)]
 pub const CALLS_MAX: usize = 256;
-/// The level from which nodes accept [`Call::in_every_group`].
-#[doc(hidden)]
-pub const EVERY_GROUP_LEVEL: u16 = 4;
 /// In the metadata of a refusal: the operation by which this approved call was made before.
 pub const DONE: &str = "done";
 /// Operations whose description begins so may impose faults.

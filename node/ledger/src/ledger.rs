@@ -15,16 +15,16 @@
 //! | `booking` | what an entry does to its journal, judged, carried out and taken back |
 //! | `journal`, `catalog` | the state: journals, and what only group 0 keeps |
 //! | `accounts`, `balances`, `holds`, `reversals`, `days` | the parts of a journal |
-//! | `clearing` | applies entries of level 2: `settlements`, `seals`, and amendments of the `options` |
-//! | `conditions`, `references`, `by_account` | the rules of level 4: conditions on an append, unique references, FINAL by account |
+//! | `clearing` | applies `settlements`, `seals`, and amendments of the `options` |
+//! | `conditions`, `references`, `by_account` | conditions on an append, unique references, FINAL by account |
 //! | `production` | the rules of a production journal that need its state |
 //! | `claim_shortcuts` | skips the attempts of a payment that have ended unpaid |
 //! | `sessions`, `session_cache` | reads a session, its header, or a page of its positions |
 //! | `fates` | how holds have ended |
-//! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
-//! | `keys`, `table`, `filter` | the known idempotency keys |
-//! | `tables`, `runs`, `conversion` | stored keys and marks: in tables; below level 2 in the index; on their way from there into tables |
-//! | `facts`, `editions`, `hold_rows` | from level 3 on: what only grows is in tables, too; open holds have slots in the index |
+//! | `day_builder`, `day_file`, `filter` | a frozen business date, computed from its entries and never by applying |
+//! | `keys`, `key_record`, `table` | the known idempotency keys |
+//! | `tables` | stored keys and marks |
+//! | `facts`, `editions`, `hold_rows` | what only grows is in tables, too; open holds have slots in the index |
 //! | `names`, `odd_names`, `lookalikes` | the names of an entry; the known ones that are not plain; a leader's check for names that look like others |
 //! | `policies` | the operators' settings for class `geo` |
 //! | `access` | the access table |
@@ -36,6 +36,7 @@
 //! | `unplaced` | what balances were before entries that are not placed yet |
 //! | `tally`, `digest` | compare what replicas have made of the log |
 //! | `checkpoint`, `hold_codec`, `store`, `kept` | the state as the index stores it |
+//! | `legacy` | converts an index that was written below level 3 |
 //! | `turn` | when a replica writes a checkpoint |
 
 mod abandoned;
@@ -51,7 +52,6 @@ mod claim_shortcuts;
 mod clearing;
 mod command;
 mod conditions;
-mod conversion;
 mod day_builder;
 mod day_file;
 mod days;
@@ -66,7 +66,9 @@ mod hold_rows;
 mod holds;
 mod journal;
 mod kept;
+mod key_record;
 mod keys;
+mod legacy;
 mod lookalikes;
 mod marks;
 mod names;
@@ -80,7 +82,6 @@ mod rebirth;
 mod references;
 mod regime;
 mod reversals;
-mod runs;
 mod seals;
 mod session_cache;
 mod sessions;
@@ -100,7 +101,6 @@ mod wording;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use tercet_proto::canonical::{CreationRecord, EntryResult, Hash, HashedEntry, JournalSettings};
 use tercet_proto::reason::Reason;
@@ -125,11 +125,11 @@ pub use command::{
 };
 #[doc(hidden)]
 pub use conditions::UnknownName;
-pub use conversion::{Converted, Portion};
 pub use day_builder::DayBuilder;
 pub use day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};
 pub use days::{Booking, PositionRow, Session, SessionRecord};
 pub use journal::{Head, JOURNALS_AT_ONCE, Journal};
+pub use legacy::{Conversion, ConversionError, Unconverted, needs_conversion};
 pub use lookalikes::{NamesInFlight, Screened};
 #[doc(hidden)]
 pub use marks::IndexedEntries;
@@ -158,7 +158,6 @@ use append::Declined;
 use booking::Effects;
 use catalog::Catalog;
 pub use catalog::{Cluster, OpenedEpoch, Registered, stored_rebirth};
-use conversion::Conversion;
 use hashing::Unchained;
 use keys::Keys;
 use marks::{MarkReader, WHOLE_COMMAND};
@@ -266,7 +265,6 @@ pub struct Ledger {
     /// The accounts of all journals. Nothing ever frees one.
     accounts: usize,
     keys: Keys,
-    conversion: Conversion,
     odd_names: OddNames,
     catalog: Catalog,
     abandoned: Abandoned,
@@ -281,8 +279,6 @@ pub struct Ledger {
     bytes_since_checkpoint: u64,
     /// Whether an error has left the state half-applied.
     failed: bool,
-    /// Whether checkpoints store the fates of holds. It is this replica's own matter, like the next.
-    keeps_fates: AtomicBool,
     /// How many DAY_SEAL entries were applied since this state was made or restored.
     seals_applied: u64,
 }
@@ -307,7 +303,7 @@ struct Batch<'p> {
     /// The entries of the appends that are not applied yet.
     entries: &'p [HashedEntry<'p>],
     /// Their keys.
-    keys: &'p [Option<keys::JournalKey<'p>>],
+    keys: &'p [Option<keys::JournalKey>],
     witnesses: &'p [append::Witness<'p>],
     unchained: Vec<Unchained<'p>>,
 }
@@ -327,7 +323,6 @@ impl Ledger {
             by_name: BTreeMap::new(),
             accounts: 0,
             keys: Keys::new(group, keys),
-            conversion: Conversion::default(),
             odd_names: OddNames::default(),
             catalog: Catalog::default(),
             abandoned: Abandoned::default(),
@@ -339,7 +334,6 @@ impl Ledger {
             checkpointed_entries: 0,
             bytes_since_checkpoint: 0,
             failed: false,
-            keeps_fates: AtomicBool::new(false),
             seals_applied: 0,
         }
     }
@@ -461,7 +455,7 @@ impl Ledger {
         &self,
         commands: &[CommandView<'p>],
         entries: &[HashedEntry<'p>],
-    ) -> Vec<Option<keys::JournalKey<'p>>> {
+    ) -> Vec<Option<keys::JournalKey>> {
         let (mut keys, mut entries) = (Vec::with_capacity(entries.len()), entries.iter());
         for append in hashing::appends(commands) {
             let journal = self.journal(append.journal());
@@ -988,14 +982,21 @@ impl Ledger {
         self.catalog.speaking_less(level, outside)
     }
 
-    /// The level that this group's content needs.
+    /// The number of keys in tables. Their rows are more, because facts have rows, too.
+    #[must_use]
+    pub fn keys_in_tables(&self) -> u64 {
+        let rows: u64 = self.tables().list().iter().map(|table| table.info().keys).sum();
+        rows.min(self.entry_count().saturating_sub(self.keys.unstored()))
+    }
+
+    /// The level that this group's content needs. A restore records it, so it never changes for the same log.
     #[must_use]
     pub fn needed_level(&self) -> u16 {
         self.journals
             .iter()
             .map(|journal| journal.options.needed_level())
             .max()
-            .unwrap_or(crate::level::FIRST)
+            .unwrap_or(crate::level::legacy::FORMED)
     }
 
     /// Group 0: the data directory that a node id is bound to, with its last known start.

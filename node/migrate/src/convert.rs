@@ -22,9 +22,10 @@ use tercet_proto::refusal::Refusal;
 use tercet_replica::data_dir::hex;
 use tercet_replica::identity::format::OLD_COMMIT;
 use tercet_replica::identity::migrated::Migrated;
-use tercet_replica::keys::SledKeys;
+use tercet_replica::keys::{SledKeys, checkpoint_offline};
 use tercet_replica::raft::codec::TAG_PROPOSAL;
-use tercet_storage::index::Index;
+use tercet_storage::folder::DirFolder;
+use tercet_storage::index::{Index, TableOptions};
 use tercet_storage::{GroupId, LogPoint, LogRecord};
 
 use crate::error::{AtPath as _, MigrateError};
@@ -73,11 +74,13 @@ impl<'s> Converter<'s> {
     ) -> Result<Report, MigrateError> {
         let (owners, scratch) = (survey.owners(), work.join(SCRATCH_INDEX));
         let mut warnings = survey.warnings.clone();
+        let index = Index::open(&scratch.join("index")).at(&scratch)?;
+        index.attach(Arc::new(DirFolder::new(&scratch)), TableOptions::default());
         let mut converter = Self {
             survey,
             work,
             checkpoints: read_checkpoints(survey, work, &mut warnings)?,
-            index: Arc::new(Index::open(&scratch).at(&scratch)?),
+            index: Arc::new(index),
             writer: Writer::create(work, &owners)?,
             receipts: ReceiptTable::create(work)?,
         };
@@ -103,7 +106,7 @@ impl<'s> Converter<'s> {
             from: OLD_COMMIT.to_owned(),
             cluster: survey.cluster_name.clone(),
             old_cluster_id: survey.cluster_id.clone(),
-            level: level::FIRST,
+            level: level::OLDEST,
             nodes: nodes.collect(),
             missing_members: survey.members().into_iter().filter(|id| !has_dir(id)).collect(),
             groups: survey.group_reports()?,
@@ -160,7 +163,7 @@ impl<'s> Converter<'s> {
         for identity in self.writer.nodes().iter().map(|node| &node.identity).filter(|_| group == 0) {
             let registered = Registered {
                 incarnation: identity.incarnation(),
-                level: level::FIRST,
+                level: level::OLDEST,
                 ..Registered::default()
             };
             proposal.push(&Command::RegisterNode { node_id: identity.node_id(), registered })?;
@@ -245,11 +248,8 @@ impl<'s> Converter<'s> {
 
     /// Moves keys from memory to the scratch index as often as a node does.
     fn spill_keys(&self, ledger: &mut Ledger) -> Result<(), MigrateError> {
-        if ledger.is_checkpoint_due(CheckpointTurn::default())
-            && let Some(checkpoint) = ledger.whole_checkpoint()
-        {
-            self.index.commit(checkpoint.to_writes()).at(self.work)?;
-            ledger.finish_checkpoint();
+        if ledger.is_checkpoint_due(CheckpointTurn::default()) {
+            checkpoint_offline(ledger, &self.index).at(self.work)?;
         }
         Ok(())
     }

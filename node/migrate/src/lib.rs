@@ -1,4 +1,4 @@
-//! Carries a stopped cluster of commit 0160162 over to level 1, offline.
+//! Carries a stopped cluster of commit 0160162 over to today's format, offline.
 //!
 //! Segments, votes and memberships have the same bytes in both formats. NODE, the index, four commands, entries and hashes do not.
 //! So each group's log is converted entry by entry, and every node gets the whole of it. The nodes rebuild their indexes at their first

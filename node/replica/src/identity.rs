@@ -29,7 +29,8 @@ pub mod parts;
 pub mod processes;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Once, PoisonError, RwLock};
 use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
@@ -50,7 +51,7 @@ use crate::epoch;
 use crate::level;
 
 /// The version in the headers of peer messages until the cluster's level is raised.
-pub const PROTOCOL_VERSION: u32 = level::FIRST as u32;
+pub const PROTOCOL_VERSION: u32 = level::OLDEST as u32;
 
 /// Random values for a directory that is created now.
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +85,9 @@ pub struct Identity {
     /// Held while NODE or EPOCH is written. A separate lock, because every message reads `file`, which must not wait for a stalled
     /// disk.
     writing: Mutex<()>,
+    /// Whether this node's group 0 has reached [`level::OLDEST`].
+    is_log_raised: AtomicBool,
+    told_of_old_peer: Once,
     _locks: [std::fs::File; 2],
 }
 
@@ -187,6 +191,8 @@ impl Identity {
             processes: Processes::new(LEASE),
             certs: None,
             key,
+            is_log_raised: AtomicBool::new(false),
+            told_of_old_peer: Once::new(),
             _locks: [lock, itself],
         })
     }
@@ -363,6 +369,11 @@ impl Identity {
         self.rebase(|base| base.protocol_version = base.protocol_version.max(level.into()));
     }
 
+    /// This node's group 0 has reached [`level::OLDEST`], so no older release runs in its cluster.
+    pub fn on_log_raised(&self) {
+        self.is_log_raised.store(true, Ordering::Release);
+    }
+
     /// The cluster's level, as far as this node knows.
     #[must_use]
     pub fn level(&self) -> u32 {
@@ -450,6 +461,7 @@ impl Identity {
     pub fn accept_answer(&self, dialled: u64, header: Option<&v1::Header>) -> Result<(), String> {
         let header = header.ok_or("the answer has no header")?;
         self.comes_from(dialled, header)?;
+        self.is_recent_enough(header)?;
         self.is_of_this_epoch(header)?;
         self.processes.met(dialled, Process::of(header)).map_err(|why| why.to_string())
     }
@@ -461,6 +473,7 @@ impl Identity {
     pub fn accept_greeting_back(&self, dialled: u64, header: Option<&v1::Header>) -> Result<(), String> {
         let header = header.ok_or("the answer has no header")?;
         self.comes_from(dialled, header)?;
+        self.is_recent_enough(header)?;
         self.is_of_this_epoch(header)?;
         self.hear_cluster_id(&header.cluster_id);
         self.processes.greeted(dialled, Process::of(header));
@@ -498,9 +511,28 @@ impl Identity {
         })
     }
 
+    /// Keeps this node out of a cluster that still runs at an older level. It would raise that if it led, and its answers would stop the
+    /// nodes of older releases. Later any level is taken, because a joining node of 0.5.0 states level 1 until it learns better.
+    fn is_recent_enough(&self, header: &v1::Header) -> Result<(), String> {
+        if header.protocol_version >= PROTOCOL_VERSION || self.is_log_raised.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let (node, stated) = (header.from_node, header.protocol_version);
+        let why = format!(
+            "node {node} is at level {stated}, and this version runs at level {PROTOCOL_VERSION} or higher"
+        );
+        self.told_of_old_peer.call_once(|| {
+            tracing::warn!(
+                "{why}: it takes part only with nodes that are migrated or raised (docs/upgrades.md)"
+            );
+        });
+        Err(why)
+    }
+
     /// Checks level, sender, receiver and the cluster's name.
     fn fits(&self, header: &v1::Header) -> Result<(), String> {
-        if !(u32::from(level::FIRST)..=level::SPOKEN.into()).contains(&header.protocol_version) {
+        self.is_recent_enough(header)?;
+        if !(1..=level::SPOKEN.into()).contains(&header.protocol_version) {
             return Err(format!(
                 "level {} is not spoken here, {} is the highest: start a newer version",
                 header.protocol_version,
@@ -573,6 +605,33 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("log")).unwrap();
         assert!(matches!(open(dir.path(), "t", 1, "a1", 1), Err(IdentityError::Damaged { .. })));
+    }
+
+    #[test]
+    fn a_node_neither_follows_nor_leads_older_ones_until_its_own_log_is_raised() {
+        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let a = open(one.path(), "t", 1, "a1", 1).unwrap();
+        let b = open(two.path(), "t", 2, "a2", 1).unwrap();
+        assert_eq!(a.header(2, 0).protocol_version, 5, "0.4.0 refuses that, and 0.5.0 takes it");
+        let taken = |protocol_version| {
+            let header = v1::Header { protocol_version, ..a.header(2, 0) };
+            let header = Some(&header);
+            [
+                b.accept(header),
+                b.accept_greeting(header),
+                b.accept_answer(1, header),
+                b.accept_greeting_back(1, header),
+            ]
+            .map(|accepted| accepted.is_ok())
+        };
+        assert_eq!([1, 4, 5].map(taken), [[false; 4], [false; 4], [true; 4]]);
+        let given_up = v1::Header { protocol_version: 1, ..a.header(2, 0) };
+        assert!(
+            b.judge_other_epoch(&given_up).is_ok() && b.comes_from(1, &given_up).is_ok(),
+            "it can be fenced"
+        );
+        b.on_log_raised();
+        assert_eq!(taken(1), [true; 4], "a node of 0.5.0 that joins");
     }
 
     #[test]

@@ -1,23 +1,25 @@
 //! Connects the ledger to the storage crate's index, and to the tables that are attached to it.
 //!
-//! `tender` merges tables, loads their filters and converts an older index. `filters` shares their memory. `check` reads the tables of a stopped node.
+//! `tender` merges tables and loads their filters. `filters` shares their memory. `check` reads the tables of a stopped node. `legacy` converts an
+//! older index.
 //!
 //! Invariant: a search may take long, because the index is opened anew now and then; it holds up nothing but its caller.
 
 mod check;
 mod filters;
+mod legacy;
 mod tender;
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use tercet_storage::index::{Index, IndexError, Tables};
-use tercet_storage::mutants::Mutant;
 
 pub use self::check::{TablesChecked, check_tables};
 #[doc(hidden)]
 pub use self::check::{copy_index, read_index};
 pub(crate) use self::filters::bytes_of as filter_bytes_of;
+pub use self::legacy::{Conversions, ConvertError, open_stored};
 pub use self::tender::TendError;
 pub(crate) use self::tender::{Allowance, Did, Owner, Tender};
 use crate::blocking::wait_for;
@@ -40,14 +42,6 @@ impl SledKeys {
 impl KeyIndex for SledKeys {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexFault> {
         self.search(|index| index.get(key))
-    }
-
-    fn floor(&self, prefix: &[u8], key: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>, IndexFault> {
-        // The byte after the group's four bytes is the tag; `K` is a run of keys.
-        if Mutant::KeysLost.is_planted() && prefix.get(4) == Some(&b'K') {
-            return Ok(None);
-        }
-        self.search(|index| index.floor(prefix, key))
     }
 
     fn scan_prefix(
@@ -98,8 +92,6 @@ pub fn checkpoint_offline(ledger: &mut Ledger, index: &Index) -> Result<(), Tend
     let free = files.folder().free_bytes().unwrap_or(u64::MAX);
     let room = free.saturating_sub(files.options().spare_bytes);
     let (mut tender, owner) = (Tender::new(files), (RefCell::new(ledger), index));
-    while tender.step(&[&owner], Allowance { room, filter_bytes: u64::MAX, may_convert: true })?
-        != Did::Nothing
-    {}
+    while tender.step(&[&owner], Allowance { room, filter_bytes: u64::MAX })? != Did::Nothing {}
     Ok(())
 }

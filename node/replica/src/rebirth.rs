@@ -7,8 +7,8 @@
 //! `units` writes the original's records. They are applied meanwhile, so the node's first start replays nothing. A group may begin with a
 //! checkpoint instead, whose tables and units `inherit` copies.
 //!
-//! Invariants: the two new records depend only on the original's records and on the [`Birth`], so they are the same on all nodes;
-//! memory does not grow with the log; the directory is of no use before [`Builder::finish`] has returned.
+//! Invariants: the two new records depend only on the original's records and on the [`Birth`], so they are the same on all nodes,
+//! whichever release builds each; memory does not grow with the log; the directory is of no use before [`Builder::finish`] has returned.
 
 mod inherit;
 mod units;
@@ -36,11 +36,12 @@ use crate::access::Table;
 use crate::data_dir::{self, hex};
 use crate::epoch::Keeper as _;
 use crate::identity::{Drawn, Identity, IdentityError};
-use crate::keys::{SledKeys, checkpoint_offline, checkpoint_unmerged};
+use crate::keys::{SledKeys, checkpoint_offline, checkpoint_unmerged, open_stored};
 use crate::ledger::{
     CheckpointTurn, Command, CommandView, Ledger, PreparedCommand, ProposalBuilder, ProposalHeader,
     ProposalView, Rebirth,
 };
+use crate::level::legacy::{REBORN, TRACKED_HISTORIES};
 use crate::raft::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL, membership_of, vote_after_loss};
 use crate::raft::electorate;
 use crate::raft::state_machine::replace_rows;
@@ -178,10 +179,9 @@ impl Builder {
         archive.claim(Cluster::named(&birth.cluster_id))?;
         log.0.attach(archive.clone())?;
         let index = Arc::new(Index::open_of_keyed(&dir.join("index"), store, key)?);
-        index.attach(folder, TableOptions::default()).allow_writing();
+        index.attach(folder, TableOptions::default());
         let ledger_of = |group| Ledger::new(group, Arc::new(SledKeys(index.clone())));
         let ledgers: Vec<Ledger> = (0..topology.cluster.groups).map(ledger_of).collect();
-        ledgers.iter().for_each(Ledger::keep_fates);
         let (resumed, heir) = (BTreeMap::new(), Heir(archive.clone()));
         Ok(Self {
             units: Units::start(archive)?,
@@ -220,7 +220,6 @@ impl Builder {
         let ledger = self.ledgers.get_mut(group as usize).ok_or_else(missing)?;
         *ledger = load_checkpoint(&self.index, group, rows)
             .map_err(|error| BuildError::disk(self.identity.dir(), error))?;
-        ledger.keep_fates();
         self.resumed.extend(ledger.applied().map(|(_, index)| (group, index)));
         Ok(())
     }
@@ -235,16 +234,6 @@ impl Builder {
         let ledger = self.ledgers.get_mut(group as usize).ok_or_else(missing)?;
         if self.resumed.get(&group).is_none_or(|covered| record.index > *covered) {
             apply(ledger, &record)?;
-        }
-        // The new cluster keeps this level.
-        if ledger.cluster().is_some_and(|cluster| cluster.level >= crate::level::FACTS_IN_TABLES) {
-            self.index.tables().inspect(|files| files.allow_facts());
-        }
-        if ledger.cluster().is_some_and(|cluster| cluster.level >= crate::level::HOLD_DETAILS) {
-            self.index.tables().inspect(|files| files.allow_details());
-        }
-        if ledger.cluster().is_some_and(|cluster| cluster.level >= crate::level::BALANCE_LOGS) {
-            self.index.tables().inspect(|files| files.allow_balance_logs());
         }
         if ledger.is_checkpoint_due(CheckpointTurn::default()) {
             checkpoint_offline(ledger, &self.index).map_err(|error| BuildError::disk(dir, error))?;
@@ -322,7 +311,7 @@ pub fn load_checkpoint(index: &Arc<Index>, group: u32, rows: &[u8]) -> std::io::
     let rows = decode_rows(rows).ok_or_else(|| std::io::Error::other("a checkpoint's rows are malformed"))?;
     // No table lies in that directory, so each is expected in its place.
     replace_rows(index, group, rows, "incoming")?;
-    let ledger = Ledger::restore(group, Arc::new(SledKeys(index.clone()))).map_err(std::io::Error::other)?;
+    let ledger = open_stored(index, group).map_err(std::io::Error::other)?;
     match ledger.tables().lost() {
         Some(why) => Err(std::io::Error::other(why.to_owned())),
         None => Ok(ledger),
@@ -383,11 +372,10 @@ fn new_records(
         geo_watermark: last + 1,
     });
     proposal.push_prepared(&birth.command(group, journals)?);
-    if group == 0 && level > crate::level::SETTLEMENT {
+    if group == 0 && level > REBORN {
         proposal.push(&Command::RaiseLevel { level, outside: Vec::new() }).map_err(BuildError::input)?;
     }
-    if let Some(history) =
-        ledger.abandoned_by_restore(restore.clone()).filter(|_| level >= crate::level::RECOVERY)
+    if let Some(history) = ledger.abandoned_by_restore(restore.clone()).filter(|_| level >= TRACKED_HISTORIES)
     {
         proposal.push(&Command::RecordHistory(history.encode_to_vec())).map_err(BuildError::input)?;
     }

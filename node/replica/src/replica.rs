@@ -8,11 +8,11 @@
 //! | `disk` | monitors the free space on the disk |
 //! | `leadership` | reports the leader, and moves leadership to the preferred zone |
 //! | `probes`, `promptness` | measures the lines to the other voters; tells which voters are slow |
-//! | `level` | refuses requests that need a higher level |
+//! | `level` | keeps group 0 at a level at which nodes run; refuses requests that need a higher one |
 //! | `regime` | reports the regime of the remote site |
 //! | `scrub`, `repair` | searches for rot; restores damaged records from the peers |
 //! | `archive` | moves the log into units, and purges it |
-//! | `tables` | merges the tables of keys, loads their filters, and converts an older index |
+//! | `tables` | merges the tables of keys, and loads their filters |
 //! | `background` | does the steps of `scrub` and `tables` on blocking threads |
 //! | `copy` | copies a group's files from another node instead of applying its whole history |
 //! | `compare` | checks that the replicas of a group hold the same entries |
@@ -58,7 +58,7 @@ pub mod tables;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, join_all};
@@ -168,7 +168,6 @@ pub struct Replica {
     keep_local_days: OnceLock<u32>,
     access: OnceLock<watch::Receiver<Option<Arc<Table>>>>,
     assessor: OnceLock<guards::Assessor>,
-    expects_raise: AtomicBool,
     /// See [`Replica::leader_changes`].
     leader_changes: AtomicU64,
     free_bytes: FreeBytes,
@@ -192,7 +191,6 @@ impl Replica {
     async fn start_groups(parts: Parts) -> Result<Arc<Self>, GroupError> {
         let Parts { topology, free_bytes, reports, epochs, mut ledgers, .. } = parts;
         let epoch = epochs.state();
-        let expects_raise = AtomicBool::new(parts.log.state(0).last.is_none());
         let params = GroupParams {
             group: 0,
             node_id: parts.node_id,
@@ -215,10 +213,6 @@ impl Replica {
             room: Arc::new(DiskRoom::default()),
             proofs: parts.proofs,
         };
-        if topology.level() >= crate::level::SETTLEMENT {
-            ledgers.values().for_each(|ledger| ledger.keep_fates());
-        }
-        params.index.tables().inspect(|files| tables::allow(files, topology.kept_level()));
         let (mut standings, shared) = (Vec::new(), Shared::default());
         for group in 0..topology.cluster.groups {
             standings.push(match held_by(&epoch) {
@@ -249,7 +243,6 @@ impl Replica {
             keep_local_days: OnceLock::new(),
             access: OnceLock::new(),
             assessor: OnceLock::new(),
-            expects_raise,
             leader_changes: AtomicU64::new(0),
             free_bytes,
             reports,

@@ -7,7 +7,8 @@
 //!
 //! Invariants: a node does not run if its file differs in a field that must be equal everywhere; all code that reads sites, zones,
 //! nodes, groups, preferences, timing or regime uses the cluster's copy; `TOPOLOGY` is written before `NODE` gets the cluster's id,
-//! and only with what this node has applied, so that no durable state depends on hearsay; a change that the running process cannot
+//! and only with what this node has applied, so that no durable state depends on hearsay; its level is never below [`level::OLDEST`], although
+//! group 0 may be; a change that the running process cannot
 //! take over ends it.
 
 mod file;
@@ -109,7 +110,6 @@ struct Known {
     cluster: Option<Arc<Cluster>>,
     /// The version in `TOPOLOGY`. 0: none.
     kept: u64,
-    kept_level: u16,
     /// Why a newer version could not be written there.
     not_kept: Option<String>,
     /// Before the cluster is formed: how the files of the other nodes differ from this node's.
@@ -131,7 +131,7 @@ impl Truth {
     /// # Errors
     /// The file differs in a field that must be equal everywhere.
     pub fn new(dir: &Path, file: Topology, cluster: Option<Cluster>, kept: bool) -> Result<Self, TruthError> {
-        let said = file.agreed();
+        let (said, cluster) = (file.agreed(), cluster.map(at_running_level));
         let first = match &cluster {
             Some(cluster) => {
                 ensure_spoken(cluster.level)?;
@@ -143,9 +143,8 @@ impl Truth {
                 Version { topology, agreed, preference: Preference::default(), next: OnceLock::new() }
             }
         };
-        let (kept, kept_level) =
-            cluster.as_ref().filter(|_| kept).map_or((0, 0), |cluster| (cluster.version, cluster.level));
-        let known = Known { cluster: cluster.map(Arc::new), kept, kept_level, ..Known::default() };
+        let kept = cluster.as_ref().filter(|_| kept).map_or(0, |cluster| cluster.version);
+        let known = Known { cluster: cluster.map(Arc::new), kept, ..Known::default() };
         let timing = first.topology.timing();
         Ok(Self {
             dir: dir.to_path_buf(),
@@ -167,6 +166,20 @@ impl Truth {
     pub fn check_stored(dir: &Path, cluster_id: &str) -> Result<(), TruthError> {
         let missing = || TruthError::File { dir: dir.to_path_buf(), why: "it is missing".into() };
         ensure_spoken(read(dir, cluster_id)?.ok_or_else(missing)?.level)
+    }
+
+    /// Writes [`level::OLDEST`] into a `TOPOLOGY` that states less, so that older releases refuse the directory. Returns the former level.
+    /// A file that is missing or damaged is left to [`Truth::open`].
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn raise_stored(dir: &Path) -> Result<Option<u16>, TruthError> {
+        match read(dir, "") {
+            Ok(Some(old)) if old.level < level::OLDEST => {
+                write(dir, &at_running_level(old.clone())).map(|()| Some(old.level))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Reads `TOPOLOGY`. If it is missing or cannot be trusted, asks the other nodes.
@@ -234,19 +247,19 @@ impl Truth {
     /// The cluster's level, as far as it is known.
     #[must_use]
     pub fn level(&self) -> u16 {
-        self.known().cluster.as_ref().map_or(level::FIRST, |cluster| cluster.level)
+        self.known().cluster.as_ref().map_or(level::OLDEST, |cluster| cluster.level)
     }
 
-    /// The level that `TOPOLOGY` states. A version that does not speak it refuses the directory.
+    /// Whether the directory has a `TOPOLOGY`, and so is bound to its cluster.
     #[must_use]
-    pub fn kept_level(&self) -> u16 {
-        self.known().kept_level.max(level::FIRST)
+    pub fn is_stored(&self) -> bool {
+        self.known().kept > 0
     }
 
     /// For a simulation, which writes no `TOPOLOGY`: what was learnt counts as kept.
     pub fn assume_kept(&self) {
-        let level = self.level().max(self.kept_level());
-        self.known().kept_level = level;
+        let mut known = self.known();
+        known.kept = known.cluster.as_ref().map_or(0, |cluster| cluster.version).max(known.kept);
     }
 
     /// The cluster's copy, once it is known.
@@ -259,12 +272,13 @@ impl Truth {
     /// need that level. A simulation has no directory, and writes nothing.
     pub(crate) fn keep_copied(&self, cluster: &Cluster) -> Result<(), TruthError> {
         ensure_spoken(cluster.level)?;
+        let cluster = &at_running_level(cluster.clone());
         let mut known = self.known();
         if known.kept < cluster.version {
             if !self.dir.as_os_str().is_empty() {
                 write(&self.dir, cluster)?;
             }
-            (known.kept, known.kept_level) = (cluster.version, cluster.level);
+            known.kept = cluster.version;
         }
         Ok(())
     }
@@ -309,12 +323,13 @@ impl Truth {
     /// The node cannot continue.
     pub fn learn(&self, cluster: Cluster, applied: bool) -> Result<bool, TruthError> {
         self.on_level(cluster.level)?;
+        let cluster = at_running_level(cluster);
         let mut known = self.known();
         let is_old = known.cluster.as_ref().is_some_and(|old| old.version > cluster.version);
         if applied && known.kept < cluster.version {
             match write(&self.dir, &cluster) {
                 Ok(()) => {
-                    (known.kept, known.kept_level, known.not_kept) = (cluster.version, cluster.level, None);
+                    (known.kept, known.not_kept) = (cluster.version, None);
                 }
                 // The older copy is sufficient, because the log has the later changes. A full disk must not end all nodes.
                 Err(error) if known.kept > 0 => {
@@ -433,6 +448,11 @@ impl Truth {
         }
         warnings
     }
+}
+
+/// The cluster as a node runs with it, while group 0 may still be at a level of an earlier release.
+fn at_running_level(cluster: Cluster) -> Cluster {
+    Cluster { level: cluster.level.max(level::OLDEST), ..cluster }
 }
 
 fn list(differences: &[Difference]) -> String {

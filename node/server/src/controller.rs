@@ -16,7 +16,6 @@ pub(crate) mod alone;
 pub(crate) mod contact;
 mod disk_probe;
 pub mod drills;
-mod encrypted;
 pub(crate) mod encryption_alarm;
 pub mod level;
 pub mod operation;
@@ -39,6 +38,7 @@ use crate::identity::processes::Process;
 use crate::ledger::{Command, PreparedCommand, Registered};
 use crate::node::Node;
 use crate::placement::Electorate;
+use crate::raft::group::Group;
 use crate::raft::proposer::Proposed;
 use crate::rebirth::untouched_end;
 use crate::succession::fence;
@@ -56,12 +56,8 @@ const REGISTRY_PAUSE: Duration = Duration::from_millis(300);
 const FORMING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Starts the controller's tasks and the replica's upkeep; they end when the node stops.
-pub fn start(node: &Arc<Node>) {
-    start_forming_at(node, crate::level::SPOKEN);
-}
-
-/// Like [`start`]. A cluster that this node forms is raised to `form_level`.
-pub(crate) fn start_forming_at(node: &Arc<Node>, form_level: u16) {
+/// A cluster that this node forms is at `form_level` at most.
+pub(crate) fn start(node: &Arc<Node>, form_level: u16) {
     let reserve_bytes = node.topology.limits.disk_reserve_bytes;
     let tasks: [BoxFuture<'static, ()>; 13] = [
         Box::pin(ballast::keep(node.identity.dir().to_path_buf(), reserve_bytes)),
@@ -78,7 +74,6 @@ pub(crate) fn start_forming_at(node: &Arc<Node>, form_level: u16) {
         Box::pin(fence::heed(node.replica.clone())),
         Box::pin(fence::announce(node.replica.clone())),
     ];
-    spawn_until_stopped(node, Box::pin(level::expect_raise(node.clone(), form_level)));
     for task in tasks.into_iter().chain(node.replica.upkeep()) {
         spawn_until_stopped(node, task);
     }
@@ -241,7 +236,7 @@ fn formed_here(node: &Node) -> bool {
 /// where a restore has ended group 0, if the log is not empty.
 async fn admit(node: &Node, own: u64, voters: &[u64], restored_end: Option<u64>) -> bool {
     let first = Electorate::first(voters.iter().copied());
-    let (mut goal, mut unraised_since) = (None, None);
+    let mut goal = None;
     loop {
         let answers = hello_all(node, HELLO_TIMEOUT, &[]).await;
         if !topology::learn_heard(node, answers.values()) {
@@ -249,11 +244,7 @@ async fn admit(node: &Node, own: u64, voters: &[u64], restored_end: Option<u64>)
         }
         let said = answers.iter().map(|(id, answer)| (*id, Said::from(answer).after_restore(restored_end)));
         match may_take_part(own, node.identity.incarnation(), &first, &said.collect(), &mut goal) {
-            Admission::Granted => match encrypted::judge(node, &answers, voters, &mut unraised_since) {
-                encrypted::Verdict::TakePart => return true,
-                encrypted::Verdict::AskAgain => {}
-                encrypted::Verdict::Refused => return false,
-            },
+            Admission::Granted => return true,
             Admission::NotYet => {}
             Admission::Wiped { registered } if restored_end.is_some() => {
                 let (dir, name) = (node.identity.dir().display(), &node.name);
@@ -311,13 +302,9 @@ async fn keep_registry(node: Arc<Node>, form_level: u16) {
                 hello_all(&node, HELLO_TIMEOUT, &[]).await;
                 continue;
             }
-            let topology = Box::new(node.topology.said().clone());
-            let cluster_id = rand::random();
-            // A migrated log has its registrations before it gets an id. That cluster is not new.
-            if missing.len() == node.topology.nodes.len() {
-                spawn_until_stopped(&node, Box::pin(level::raise_new(node.clone(), cluster_id, form_level)));
-            }
-            propose(&node, Command::FormCluster { cluster_id, topology }).await;
+            // A migrated log has its registrations before it gets an id, and a node that replays its log knows of its cluster.
+            let is_new = missing.len() == node.topology.nodes.len() && node.topology.cluster().is_none();
+            form(&node, &group, is_new.then_some(form_level)).await;
             continue;
         }
         if missing.is_empty() {
@@ -331,6 +318,25 @@ async fn keep_registry(node: Arc<Node>, form_level: u16) {
                 propose(&node, Command::RegisterNode { node_id, registered }).await;
             }
         }
+    }
+}
+
+/// Gives the cluster its id. A new one gets its level in the same proposal, so nobody sees it below that: `form_level`, or less if a
+/// voter speaks less.
+async fn form(node: &Node, zero: &Group, form_level: Option<u16>) {
+    let topology = Box::new(node.topology.said().clone());
+    let mut commands = vec![Command::FormCluster { cluster_id: rand::random(), topology }];
+    if let Some(form_level) = form_level {
+        let seen = all_processes(node).await;
+        let spoken = node.topology.voters().filter_map(|voter| Some(seen.get(&voter.id)?.level));
+        commands.push(Command::RaiseLevel { level: spoken.fold(form_level, u16::min), outside: Vec::new() });
+    }
+    let prepared: Result<Vec<_>, _> =
+        commands.iter().map(|one| PreparedCommand::new(one).map(Arc::new)).collect();
+    match (prepared, zero.leading_term()) {
+        (Ok(prepared), Some(term)) => drop(join_all(zero.propose_together(term, prepared)).await),
+        (Ok(_), None) => {}
+        (Err(refusal), _) => tracing::error!(%refusal, "a command of this node's own is malformed"),
     }
 }
 

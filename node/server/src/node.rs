@@ -4,7 +4,6 @@
 
 use std::collections::VecDeque;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tercet_proto::v1;
@@ -109,7 +108,6 @@ pub struct Events {
     /// The oldest first.
     kept: Mutex<VecDeque<v1::Event>>,
     failure: watch::Sender<Option<String>>,
-    is_directory_refused: AtomicBool,
 }
 
 impl Events {
@@ -117,25 +115,7 @@ impl Events {
     #[must_use]
     pub fn new(node: String) -> Self {
         let (watchers, failure) = (broadcast::Sender::new(1_024), watch::Sender::new(None));
-        Self {
-            node,
-            watchers,
-            started_us: now_us(),
-            kept: Mutex::default(),
-            failure,
-            is_directory_refused: false.into(),
-        }
-    }
-
-    /// Stops the node, because the cluster does not take its data directory.
-    pub(crate) fn refuse_directory(&self, why: String) {
-        self.is_directory_refused.store(true, Ordering::SeqCst);
-        self.fail(why);
-    }
-
-    /// Whether that is why the node has to stop.
-    pub(crate) fn is_directory_refused(&self) -> bool {
-        self.is_directory_refused.load(Ordering::SeqCst)
+        Self { node, watchers, started_us: now_us(), kept: Mutex::default(), failure }
     }
 
     /// The last events.

@@ -7,6 +7,7 @@ mod attach;
 mod certs;
 mod listeners;
 mod log;
+mod migrate;
 mod options;
 mod parts;
 mod ready;
@@ -14,7 +15,7 @@ mod shorten;
 mod stop;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,7 @@ use crate::doors::{Doors, Doorway};
 use crate::drill::Faults;
 use crate::identity::migrated::Migrated;
 use crate::identity::{Drawn, Identity, IdentityError, format, key};
+use crate::keys::ConvertError;
 use crate::metrics::Metrics;
 use crate::node::{Events, Node};
 use crate::proof::ProofFiles;
@@ -182,6 +184,16 @@ pub enum ServerError {
         /// What is wrong with it.
         source: IndexError,
     },
+    /// An index of an older level cannot be converted.
+    #[error(
+        "data directory {dir}: {source}. Nothing is lost: mend that, and start the node again in the same way"
+    )]
+    Migration {
+        /// The directory.
+        dir: PathBuf,
+        /// What is in the way.
+        source: ConvertError,
+    },
     /// A peer's address is invalid.
     #[error("topology: {0}")]
     Peer(#[from] BadAddress),
@@ -245,27 +257,6 @@ impl Server {
         Self::start_with(config, clock, StartOptions::default()).await
     }
 
-    /// Like [`Server::start`], but a new cluster that this node forms raises itself no higher than to `form_level`.
-    ///
-    /// # Errors
-    /// As [`Server::start`].
-    pub async fn start_forming_at(config: ServerConfig, form_level: u16) -> Result<Self, ServerError> {
-        Self::start_bound(config, form_level, None).await
-    }
-
-    /// Like [`Server::start_forming_at`]. With `bind` the node listens there, on the topology's ports, and others still dial the
-    /// topology's addresses.
-    ///
-    /// # Errors
-    /// As [`Server::start`].
-    pub async fn start_bound(
-        config: ServerConfig,
-        form_level: u16,
-        bind: Option<IpAddr>,
-    ) -> Result<Self, ServerError> {
-        Self::start_with_options(config, StartOptions { form_level, bind, ..StartOptions::default() }).await
-    }
-
     /// Like [`Server::start`], with further settings.
     ///
     /// # Errors
@@ -294,6 +285,7 @@ impl Server {
     ) -> Result<Self, ServerError> {
         let StartOptions {
             form_level,
+            migrate,
             bind,
             key_filter_bytes,
             keys,
@@ -319,6 +311,9 @@ impl Server {
         }
         certs.iter().for_each(|certs| certs::serve_as(certs, &entry));
         check_dir(&data_dir, &topology)?;
+        if !migrate {
+            format::check_migrated(&data_dir)?;
+        }
         key::unlock_for_start(&data_dir, &keys)?;
         let reuse = reuse.map(|former| key::unlock(&former, &keys).map(|key| (former, key))).transpose()?;
         let descriptors = Descriptors::claim()?;
@@ -372,7 +367,7 @@ impl Server {
         if !offload.stores.is_empty() {
             node.offload_after(keep_local_days);
         }
-        controller::start_forming_at(&node, form_level);
+        controller::start(&node, form_level);
         let mut tasks = JoinSet::new();
         let client_address = listeners.client_address;
         serve_all(&mut tasks, &node, listeners, restrict_metrics)?;
@@ -419,12 +414,6 @@ impl Server {
     #[must_use]
     pub fn is_outdated(&self) -> bool {
         self.node.topology.is_outdated()
-    }
-
-    /// Whether the node cannot continue because the cluster does not take its data directory.
-    #[must_use]
-    pub fn is_directory_refused(&self) -> bool {
-        self.node.events.is_directory_refused()
     }
 
     /// Whether the topology is the reason why the node cannot continue.

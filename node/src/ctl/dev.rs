@@ -17,7 +17,6 @@ use self::delay::{Distances, LinkDelay};
 use self::pki::Pki;
 use super::serve::FormingArgs;
 use super::signals::StopSignals;
-use crate::level;
 use tercet_cli::exit::{Exit, Failure};
 use tercet_cli::money::format_count;
 use tercet_cli::output::{notice, print_aside};
@@ -29,6 +28,7 @@ mod delay;
 mod load;
 mod migrated;
 mod pki;
+mod raise;
 mod second_day;
 
 /// The base port with which the ports are those of the repository's `topology.toml`.
@@ -128,7 +128,7 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
         notice(&format!("tercet: {line}"));
     }
     let shown = tokio::select! {
-        shown = Box::pin(show(&cluster, &topology, pki.as_ref(), is_migrated)) => shown,
+        shown = Box::pin(show(&cluster, &topology, pki.as_ref(), is_migrated, args.forming.form_level)) => shown,
         signal = stop.wait() => Err(Failure::failed(format!("{signal} before everything was shown and verified"))),
         failed = cluster.failed() => Err(storage_failed(failed)),
     };
@@ -195,10 +195,12 @@ async fn show(
     topology: &Topology,
     pki: Option<&Pki>,
     is_migrated: bool,
+    level: u16,
 ) -> Result<u64, Failure> {
     let certs = pki.map(Pki::client).transpose()?;
     let options = ClientOptions { deadline: DEADLINE, certs, ..ClientOptions::default() };
     let client = Client::connect(cluster.endpoints(), options)?;
+    raise::to(&client, level).await?;
     let orders = sample::orders().map_err(|error| Failure::failed(error.to_string()))?;
     if is_migrated {
         // Its journal begins without declarations of accounts.
@@ -222,8 +224,8 @@ async fn show(
     if let (Some(from), Some(to)) = (names.next(), names.next()) {
         section("End of the day, and net positions", &day::end(&client, (from, to)).await?).await?;
     }
-    // After an earlier start, the user may have done anything to the journal. A start that was interrupted early leaves level 1.
-    let may_refuse = loaded.known > 0 || client.topology().await?.level < u32::from(level::SETTLEMENT);
+    // After an earlier start, the user may have done anything to the journal.
+    let may_refuse = loaded.known > 0;
     match second_day::run(&client, &orders).await {
         Err(failure) if may_refuse && failure.exit == Exit::Refused => {
             notice(&format!("tercet: the settlement and the second day are left out: {failure}"));

@@ -15,6 +15,7 @@ use tercet_storage::cipher::WrappingKeys;
 use super::signals::StopSignals;
 use super::{hold, memory};
 use crate::identity::{IdentityError, key};
+use crate::keys::ConvertError;
 use crate::level;
 use crate::raft::runtime::{PANICKED, vital};
 use crate::server::{Readiness, Server, ServerConfig, ServerError, StartOptions};
@@ -42,7 +43,7 @@ The node serves when it has said `tercet: node NAME serving clients on ADDRESS` 
 it cleanly: what it leads is handed over, callers are let finish for a second; a second signal stops it at once. SIGHUP makes it
 read its certificates again, and never stops it. Exit code 70
 means that a write or flush failed: look at the disk before starting the node again. Exit code 78 means that the data
-directory is not whole, is another node's, has an older or newer format, or needs another key: the message says which, and what to do.
+directory is not whole, is another node's, has an older or newer format, lacks the room to be migrated, or needs another key: the message says which, and what to do.
 
 TERCET_LOG filters the log on standard error. TERCET_LOG_FORMAT=json makes every line of it a JSON object.")]
 pub(crate) struct ServeArgs {
@@ -55,6 +56,9 @@ pub(crate) struct ServeArgs {
     /// With an empty data directory: joins a cluster that exists, and never forms one
     #[arg(long)]
     join: bool,
+    /// Converts a data directory of release 0.4.0 or earlier (levels 1 to 4). Stop all nodes first; there is no way back. A newer directory is left as it is
+    #[arg(long)]
+    migrate: bool,
     /// Where the node keeps its log and index; made if it is missing.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
@@ -126,9 +130,9 @@ impl FilterArgs {
 /// What only the first start of a cluster heeds.
 #[derive(Debug, Args)]
 pub(super) struct FormingArgs {
-    /// The level that a new cluster raises itself to; give it to every node. 1 lets older versions join. A cluster that exists keeps its level
+    /// The level of a new cluster; give it to every node. With 5 it can go back to release 0.5.0. A cluster that exists keeps its level
     #[arg(long, value_name = "LEVEL", default_value_t = level::SPOKEN,
-        value_parser = clap::value_parser!(u16).range(i64::from(level::FIRST)..=i64::from(level::SPOKEN)))]
+        value_parser = clap::value_parser!(u16).range(i64::from(level::OLDEST)..=i64::from(level::SPOKEN)))]
     pub(super) form_level: u16,
 }
 
@@ -164,10 +168,6 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
              or set `[security] insecure = true` to serve everybody in clear"
         )));
     }
-    let forms_low = args.forming.form_level < level::SETTLEMENT && !args.join;
-    if forms_low && !args.keys.is_empty() && !args.data_dir.join("NODE").exists() {
-        return Err(Failure::input("--form-level: an encrypted node needs a cluster of level 2"));
-    }
     let (mut keys, vault) = (args.keys.load(), args.vault);
     let offload = args
         .stores
@@ -195,6 +195,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     let mut options = StartOptions::default();
     (options.form_level, options.bind) = (args.forming.form_level, args.bind);
     options.key_filter_bytes = args.filters.bytes(memory::limit_bytes());
+    options.migrate = args.migrate;
     options.reuse = reuse;
     options.calendar = args.calendar;
     options.restrict_metrics = args.restrict_metrics;
@@ -220,7 +221,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
         why = server.failed() => Some(why),
     };
     let (node, is_topology) = (server.node().to_owned(), server.is_topology_refused());
-    let is_refused = server.is_outdated() || server.is_directory_refused();
+    let is_refused = server.is_outdated();
     let hasten = async {
         let signal = stop.wait().await;
         notice(&format!("tercet: node {node}: {signal} again, stopping at once"));
@@ -278,6 +279,7 @@ pub(super) fn exit_of(error: &ServerError) -> Exit {
             Exit::Directory
         }
         ServerError::Truth(TruthError::Level { .. }) | ServerError::Certs { .. } => Exit::Directory,
+        ServerError::Migration { source: ConvertError::NoRoom { .. }, .. } => Exit::Directory,
         ServerError::Log { source: LogError::Failed(_), .. } => Exit::Storage,
         ServerError::Truth(TruthError::Differs { .. })
         | ServerError::Topology(_)

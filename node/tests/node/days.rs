@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use futures::TryStreamExt;
-use tercet_node::level::FIRST;
 use tercet_node::server::Server;
 use tercet_proto::canonical::{DayRecord, DayRow, Hash, merkle, sha256};
 use tercet_proto::client::{Client, ClientError};
@@ -257,49 +256,5 @@ async fn days_are_sealed_alike_on_all_nodes_and_outlive_damage_to_their_files() 
         assert!(std::fs::read(&files[4]).expect("the file") == whole[0], "byte {at} is mended");
     }
     check_look_ups(&client, &all).await;
-    cluster.stop().await;
-}
-
-/// The journal is written at level 1, as a released version would.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn days_from_before_the_raise_are_read_after_it_and_leave_no_file_before() {
-    let mut cluster = Cluster::not_started(topology());
-    for name in ["a1", "a2", "b1", "b2", "c1"] {
-        let server = Server::start_forming_at(cluster.config(name), FIRST).await.expect("the node starts");
-        cluster.servers.insert(name.into(), server);
-    }
-    let client = cluster.client();
-    let all = fill(&client, false).await;
-    let amendment = v1::Amendment {
-        add_currencies: vec![v1::Currency { code: "USD".into(), digits: None }],
-        ..Default::default()
-    };
-    let amend =
-        request(vec![control("usd", DATES[0], Kind::Amendment, Body::Amendment(Box::new(amendment)))]);
-    for refused in [
-        refusal(day(&client, DATES[0], 0).await),
-        refusal(cluster.client_of("b1").append(amend.clone()).await),
-    ] {
-        assert!(
-            refused.reason == Reason::LevelRefused && refused.message.contains("tercet level raise"),
-            "{refused}"
-        );
-    }
-    assert!(cluster.servers.keys().all(|name| !cluster.config(name).data_dir.join("days").exists()));
-    let before = client.balances_at_one_seq("j", v1::Consistency::Linearizable).await.expect("balances");
-    wait_for("the raise", || async { client.raise_level(0).await.ok() }).await;
-    cluster.until_all_know(tercet_node::level::SPOKEN).await;
-    for date in &DATES[..3] {
-        assert!(check_day(&client, &all, date).await.sessions.is_empty());
-    }
-    check_statements(&client, &all).await;
-    check_look_ups(&client, &all).await;
-    assert_eq!(
-        client.balances_at_one_seq("j", v1::Consistency::Linearizable).await.expect("balances"),
-        before
-    );
-    client.append(amend).await.expect("an amendment");
-    let journal = client.get_journal("j", v1::Consistency::Linearizable).await.expect("the journal");
-    assert_eq!(journal.currencies.iter().map(|one| one.code.as_str()).collect::<Vec<_>>(), ["CZK", "USD"]);
     cluster.stop().await;
 }

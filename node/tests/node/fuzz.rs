@@ -121,11 +121,14 @@ fn proposals() -> Vec<Vec<u8>> {
 
 /// The content of a snapshot of a ledger that has applied the proposals.
 fn snapshot() -> Vec<u8> {
-    let mut ledger = Ledger::new(bodies::GROUP, std::sync::Arc::new(bodies::MapIndex::default()));
+    let mut ledger =
+        Ledger::new(bodies::GROUP, std::sync::Arc::new(tercet_node::keys::SledKeys(bodies::index_of([]))));
     for (index, proposal) in (1..).zip(proposals()) {
         ledger.apply(1, index, &proposal).expect("a valid proposal");
     }
-    let writes = ledger.whole_checkpoint().expect("something was applied").to_writes();
+    let checkpoint = ledger.whole_checkpoint().expect("something was applied");
+    checkpoint.write_table().expect("a table");
+    let writes = checkpoint.to_writes();
     let pairs: Vec<_> = writes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
     assert!(pairs.len() > 5, "{}", pairs.len());
     encode_pairs(&pairs).expect("short pairs").to_vec()

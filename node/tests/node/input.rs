@@ -2,7 +2,6 @@
 
 use futures::future::join_all;
 use serde_json::{Value, json};
-use tercet_node::level::FIRST;
 use tercet_node::server::Server;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
@@ -158,14 +157,9 @@ async fn a_repeated_command_gives_its_first_answer_and_another_one_is_refused() 
     cluster.stop().await;
 }
 
-/// The check of names needs no level, and the journal's option does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_of_several_spellings_in_flight_is_booked_at_level_1() {
-    let mut cluster = Cluster::not_started(topology());
-    for name in cluster.topology.nodes.iter().map(|node| node.name.clone()).collect::<Vec<_>>() {
-        let server = Server::start_forming_at(cluster.config(&name), FIRST).await.expect("the node starts");
-        cluster.servers.insert(name, server);
-    }
+async fn one_of_several_spellings_in_flight_is_booked() {
+    let cluster = Cluster::start().await;
     let client = cluster.client();
     create_journal(&client).await;
     for round in 0..8 {
@@ -178,11 +172,6 @@ async fn one_of_several_spellings_in_flight_is_booked_at_level_1() {
     }
     let endpoint = cluster.endpoint(&cluster.follower().await);
     let create = "journal create strict --currency CZK --business-date 2026-01-05 --plain-names";
-    let refused = tercet(&endpoint, create).await;
-    assert!(refused.code == 3 && refused.stderr.contains("LEVEL_REFUSED"), "{refused:?}");
-    assert!(refused.stderr.contains("`tercet level raise`"), "{refused:?}");
-    wait_for("the raise", || async { client.raise_level(2).await.ok() }).await;
-    cluster.until_all_know(2).await;
     let created = tercet(&endpoint, create).await;
     assert_eq!(created.code, 0, "{created:?}");
     let odd = v1::AppendRequest { journal: "strict".into(), ..request(vec![payment("k ", 1)]) };

@@ -1,11 +1,8 @@
-//! A new cluster raises itself to the level that its nodes speak. One that exists is raised only on request.
-
-use std::time::{Duration, Instant};
+//! A new cluster is formed at the level that its nodes speak. One that exists is raised only on request.
 
 use futures::future::join_all;
-use tercet_node::level::{FIRST, SPOKEN};
-use tercet_node::server::Server;
-use tercet_proto::topology::GroupSettings;
+use tercet_node::level::{OLDEST, SPOKEN};
+use tercet_node::server::{Server, StartOptions};
 
 use crate::support::{Cluster, create_journal, payment, request, topology, wait_for};
 
@@ -19,28 +16,18 @@ async fn advises_a_raise(cluster: &Cluster) -> bool {
     String::from_utf8_lossy(&status.stdout).contains("`tercet level raise`")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_raises_itself() {
-    let cluster = Cluster::start().await;
-    cluster.until_all_know(SPOKEN).await;
-    assert!(!advises_a_raise(&cluster).await);
-    cluster.stop().await;
-}
-
 /// A script that begins as the nodes start finds the final level once it has its journal, so nobody advises it to upgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_has_raised_itself_when_it_confirms_its_first_journal() {
-    /// After this time the node answers anyway, as it may on an overloaded machine.
-    const DOCUMENTED_WAIT: Duration = Duration::from_secs(3);
+async fn a_new_cluster_is_at_the_newest_level_when_it_confirms_its_first_journal() {
     let mut cluster = Cluster::not_started(topology());
     for name in ["c1", "b2", "b1", "a2", "a1"] {
         cluster.start_node(name).await;
     }
-    let (client, asked_at) = (cluster.client_of("a1"), Instant::now());
+    let client = cluster.client_of("a1");
     create_journal(&client).await;
-    let waited = asked_at.elapsed();
-    let level = client.topology().await.expect("the topology").level;
-    assert!(level == u32::from(SPOKEN) || waited >= DOCUMENTED_WAIT, "level {level} after {waited:?}");
+    assert_eq!(client.topology().await.expect("the topology").level, u32::from(SPOKEN));
+    cluster.until_all_know(SPOKEN).await;
+    assert!(!advises_a_raise(&cluster).await);
     cluster.stop().await;
 }
 
@@ -61,34 +48,27 @@ async fn a_cluster_that_has_not_formed_is_not_taken_for_an_old_one() {
     cluster.stop().await;
 }
 
-/// The node that forms the cluster need not be the one that leads when all are registered.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_raises_itself_although_leadership_moves_at_once() {
-    let mut topology = topology();
-    topology.groups = vec![GroupSettings { id: 0, prefer: vec!["b".into(), "a".into()] }];
-    topology.timing.leader_steady_ms = Some(1);
-    let cluster = Cluster::start_with(topology).await;
-    cluster.until_all_know(SPOKEN).await;
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_formed_at_level_1_stays_there_until_it_is_raised() {
+async fn a_cluster_formed_at_level_5_stays_there_until_it_is_raised() {
     let mut cluster = Cluster::not_started(topology());
     let names: Vec<String> = cluster.topology.nodes.iter().map(|node| node.name.clone()).collect();
     for name in &names {
-        let server = Server::start_forming_at(cluster.config(name), FIRST).await.expect("the node starts");
+        let mut options = StartOptions::default();
+        options.form_level = OLDEST;
+        let server =
+            Server::start_with_options(cluster.config(name), options).await.expect("the node starts");
         cluster.servers.insert(name.clone(), server);
     }
     create_journal(&cluster.client()).await;
-    cluster.until_all_know(FIRST).await;
-    // Without the option, as after an upgrade.
+    cluster.until_all_know(OLDEST).await;
+    // Without the option, as after an upgrade. Without their indexes, the nodes pass through the forming again.
     join_all(std::mem::take(&mut cluster.servers).into_values().map(Server::stop_with_all)).await;
     for name in &names {
+        std::fs::remove_dir_all(cluster.config(name).data_dir.join("index")).expect("an index");
         cluster.start_node(name).await;
     }
     cluster.client().append(request(vec![payment("k", 1)])).await.expect("an append");
-    cluster.until_all_know(FIRST).await;
+    cluster.until_all_know(OLDEST).await;
     assert!(advises_a_raise(&cluster).await);
     // Refused until the new starts are registered.
     let raised = wait_for("the raise", || async { cluster.client().raise_level(0).await.ok() }).await;

@@ -100,7 +100,7 @@ async fn a_migrated_cluster_has_everything_and_goes_on() {
     let before = files(&fixture.old());
     let (mut cluster, new) = start(&fixture, &NODES, |new| {
         let report = fixture.migrate(new).succeeds().json();
-        assert_eq!((&report["already_migrated"], &report["level"]), (&false.into(), &1.into()));
+        assert_eq!((&report["already_migrated"], &report["level"]), (&false.into(), &5.into()));
         let journals = report["journals"].as_array().expect("journals");
         assert!(journals.iter().all(|journal| journal["checkpoint_seq"].is_u64()), "{journals:?}");
     })
@@ -153,7 +153,7 @@ async fn a_migrated_cluster_has_everything_and_goes_on() {
     }
     cluster.whole().await;
     assert_eq!(entries(&cluster.client(), "interbank").await, head);
-    assert_eq!(cluster.client().topology().await.expect("a topology").level, 1);
+    assert_eq!(cluster.client().topology().await.expect("a topology").level, 5);
     cluster.stop().await;
 }
 
@@ -178,7 +178,7 @@ async fn a_damaged_majority_is_enough_and_the_others_join_empty() {
     }
     cluster.whole().await;
     tercet(&[&"verify", &"--endpoint", &cluster.endpoint("a1"), &"--journal=remote"]).succeeds();
-    assert_eq!(cluster.client().topology().await.expect("a topology").level, 1);
+    assert_eq!(cluster.client().topology().await.expect("a topology").level, 5);
     cluster.stop().await;
 }
 

@@ -29,7 +29,7 @@ pub struct Revision {
     pub changed: Vec<String>,
 }
 
-/// Checks that the cluster's topology may change from `now` to `next` at level 2, in one step or in several.
+/// Checks that the cluster's topology may change from `now` to `next`, in one step or in several.
 ///
 /// # Errors
 /// Every difference that no command may make.
@@ -45,22 +45,16 @@ pub fn may_revise(now: &Agreed, next: &Agreed) -> Result<(), Vec<Difference>> {
     if refused.is_empty() { Ok(()) } else { Err(refused) }
 }
 
-/// Makes a file's content the topology that follows `now`. `follows_members`: roles may change, which needs level 2.
+/// Makes a file's content the topology that follows `now`.
 ///
 /// # Errors
 /// Every field that is in the way, and what to do about it.
-pub fn revise(
-    now: &Agreed,
-    file: &Agreed,
-    membership: &Membership,
-    follows_members: bool,
-) -> Result<Revision, String> {
+pub fn revise(now: &Agreed, file: &Agreed, membership: &Membership) -> Result<Revision, String> {
     let mut next = file.clone();
     let mut refused = Vec::new();
     for node in &mut next.nodes {
         let votes = membership.voters.contains(&node.id);
         node.role = match (now.node(node.id).map_or(Role::Learner, |known| known.role), node.role) {
-            (known, _) if votes && !follows_members => known,
             _ if votes => Role::Voter,
             (Role::Voter, Role::Learner) => Role::Former,
             (Role::Learner, Role::Voter) => {
@@ -80,7 +74,7 @@ pub fn revise(
                 "nodes[{name}]: the file lacks it, and it is a member: `tercet member remove {name}` first"
             ));
         }
-        let role = if node.role == Role::Voter && follows_members { Role::Former } else { node.role };
+        let role = if node.role == Role::Voter { Role::Former } else { node.role };
         next.nodes.push(AgreedNode { role, ..node.clone() });
     }
     let mut last = file.zones.iter().map(|zone| zone.leader_preference).max().unwrap_or(0);
@@ -194,34 +188,34 @@ mod tests {
     #[test]
     fn a_site_is_added_and_another_one_retired() {
         let first = founding().agreed();
-        let second = revise(&first, &grown().agreed(), &voting(&[1, 2, 3, 4, 5]), true).unwrap().next;
+        let second = revise(&first, &grown().agreed(), &voting(&[1, 2, 3, 4, 5])).unwrap().next;
         assert_eq!(second, grown().agreed());
         assert!(may_follow(&first, &second).is_err(), "a new site needs level 2");
 
-        let early = revise(&second, &moved().agreed(), &voting(&[1, 2, 3, 4, 5]), true).unwrap_err();
+        let early = revise(&second, &moved().agreed(), &voting(&[1, 2, 3, 4, 5])).unwrap_err();
         assert!(early.contains("member promote d1") && early.contains("member remove c1"), "{early}");
 
         let members = voting(&[1, 2, 3, 4, 6]);
-        let Revision { next, changed } = revise(&second, &moved().agreed(), &members, true).unwrap();
+        let Revision { next, changed } = revise(&second, &moved().agreed(), &members).unwrap();
         assert!(changed.contains(&"zones[c], of site west: retired".to_owned()), "{changed:?}");
         assert_eq!([5, 6].map(|id| next.node(id).unwrap().role), [Role::Former, Role::Voter]);
         assert_eq!(Agreed::decode(&next.encode()), Ok(next.clone()));
         assert_eq!(next.without_retired(&moved().agreed(), |_| false), moved().agreed());
         assert_eq!(may_revise(&first, &next), Ok(()), "a node may miss the steps between");
 
-        let again = revise(&next, &moved().agreed(), &members, true).unwrap();
+        let again = revise(&next, &moved().agreed(), &members).unwrap();
         assert_eq!(again, Revision { next, changed: Vec::new() });
     }
 
     #[test]
     fn what_was_retired_is_not_used_for_something_else() {
         let members = voting(&[1, 2, 3, 4, 6]);
-        let now = revise(&grown().agreed(), &moved().agreed(), &members, true).unwrap().next;
+        let now = revise(&grown().agreed(), &moved().agreed(), &members).unwrap().next;
         let refused = |edit: fn(&mut Topology)| {
             let mut file = grown();
             file.nodes[4].role = Role::Learner;
             edit(&mut file);
-            revise(&now, &file.agreed(), &members, true).err().unwrap_or_default()
+            revise(&now, &file.agreed(), &members).err().unwrap_or_default()
         };
         assert_eq!(refused(|_| ()), "", "it may come back as it was");
         assert!(refused(|file| file.nodes[4].id = 7).contains("nodes[c1].id"));
@@ -231,18 +225,6 @@ mod tests {
         let mut learner = now.clone();
         learner.nodes[4].role = Role::Learner;
         assert!(may_revise(&now, &learner).is_err(), "nor that a node has voted");
-    }
-
-    #[test]
-    fn at_level_one_a_zone_is_retired_without_a_change_of_roles() {
-        let in_west = |mut file: Topology| {
-            file.sites = founding().sites;
-            file.zones.last_mut().unwrap().site = "west".into();
-            file.agreed()
-        };
-        let now = in_west(grown());
-        let next = revise(&now, &in_west(moved()), &voting(&[1, 2, 3, 4, 6]), false).unwrap().next;
-        assert_eq!(may_follow(&now, &next), Ok(()));
     }
 
     #[test]

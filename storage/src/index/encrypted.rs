@@ -2,24 +2,21 @@
 //!
 //! A key begins with numbers that stay readable ([`clear_bytes`]). What follows them is a *name*, such as an account. A name is
 //! replaced by a keyed hash, and moves into the encrypted value. The rows with names behind the same numbers form a *bucket*. Buckets
-//! keep their order, and only the rows within one lose it. So a scan reads a whole bucket into memory and sorts it, and a search for
-//! a neighbour keeps the bucket's sorted keys until a commit changes one of its rows.
+//! keep their order, and only the rows within one lose it. So a scan reads a whole bucket into memory and sorts it.
 //!
 //! Invariants: every operation answers as a plain index would, for any keys; a value that was changed or moved to another key is
 //! damage, and is never returned; an index is opened only with the key that its note names.
 
-use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use siphasher::sip128::{Hasher128 as _, SipHasher24};
 
 use super::faults::not_opened;
-use super::{IndexError, KeyValue, SortedChanges, Store};
+use super::{IndexError, SortedChanges, Store};
 use crate::cipher::Key;
 use crate::files;
 use crate::format::AUTH_TAG_BYTES;
@@ -55,17 +52,12 @@ fn has_name(key: &[u8]) -> bool {
     clear_bytes(key) < key.len()
 }
 
-/// The plain keys of a bucket, in order.
-type SortedKeys = Arc<[Vec<u8>]>;
-
 /// The cipher of one index.
 pub(super) struct RowCipher {
     key: Key,
     aead: LessSafeKey,
     hasher: SipHasher24,
     check: [u8; HASH_BYTES],
-    /// The buckets in which a neighbour was searched. Locked before the store.
-    sorted: Mutex<BTreeMap<Vec<u8>, SortedKeys>>,
 }
 
 /// The decrypted rows of a bucket, in one allocation: a bucket may have millions.
@@ -112,7 +104,6 @@ impl RowCipher {
             aead: LessSafeKey::new(aead.expect("AES-256 takes 32 bytes")),
             hasher: SipHasher24::new_with_key(&half("index names")),
             check: half("index key check"),
-            sorted: Mutex::default(),
         }
     }
 
@@ -168,73 +159,12 @@ impl RowCipher {
         })
     }
 
-    fn sorted(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, SortedKeys>> {
-        self.sorted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// See [`super::Index::get`].
     pub(super) fn get(&self, store: &Store, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
         let stored_key = self.stored_key(key);
         let Some(mut stored) = store.get(&stored_key)? else { return Ok(None) };
         let (name, value) = self.decrypt(store, &stored_key, &mut stored)?;
         Ok(key.ends_with(name).then(|| value.to_vec()))
-    }
-
-    /// See [`super::Index::floor`].
-    pub(super) fn floor(
-        &self,
-        store: &Store,
-        prefix: &[u8],
-        key: &[u8],
-    ) -> Result<Option<KeyValue>, IndexError> {
-        // Each round goes back to an earlier bucket.
-        let (mut at, mut is_bucket) = (clear(key).to_vec(), has_name(key));
-        let found = loop {
-            if is_bucket && let Some(found) = self.floor_in_bucket(store, &at, key)? {
-                break found;
-            }
-            let Some((stored_key, mut stored)) = store.floor(clear(prefix), &at)? else { return Ok(None) };
-            if !has_name(&stored_key) {
-                let value = self.decrypt(store, &stored_key, &mut stored)?.1.to_vec();
-                break (stored_key, value);
-            }
-            (at, is_bucket) = (clear(&stored_key).to_vec(), true);
-        };
-        Ok(Some(found).filter(|(key, _)| key.starts_with(prefix)))
-    }
-
-    fn floor_in_bucket(
-        &self,
-        store: &Store,
-        bucket: &[u8],
-        key: &[u8],
-    ) -> Result<Option<KeyValue>, IndexError> {
-        let keys = self.keys_of(store, bucket)?;
-        // A commit that is under way may have removed some of them.
-        for held in keys[..keys.partition_point(|held| held.as_slice() <= key)].iter().rev() {
-            if let Some(value) = self.get(store, held)? {
-                return Ok(Some((held.clone(), value)));
-            }
-        }
-        Ok(None)
-    }
-
-    fn keys_of(&self, store: &Store, bucket: &[u8]) -> Result<SortedKeys, IndexError> {
-        // Held during the scan, so that a commit that ends meanwhile drops the result.
-        let mut sorted = self.sorted();
-        if let Some(keys) = sorted.get(bucket) {
-            return Ok(keys.clone());
-        }
-        let mut keys = Vec::new();
-        self.scan_from(store, bucket, bucket, &mut |key, _| {
-            keys.push(key.to_vec());
-            true
-        })?;
-        let keys = SortedKeys::from(keys);
-        if !keys.is_empty() {
-            sorted.insert(bucket.to_vec(), keys.clone());
-        }
-        Ok(keys)
     }
 
     /// See [`super::Index::scan_from`].
@@ -275,22 +205,14 @@ impl RowCipher {
 
     /// See [`super::Index::commit`].
     pub(super) fn commit(&self, store: &Store, changes: SortedChanges) -> Result<(), IndexError> {
-        let (mut stored, mut buckets) = (Vec::with_capacity(changes.len()), Vec::<Vec<u8>>::new());
+        let mut stored = Vec::with_capacity(changes.len());
         for (key, value) in changes {
-            if has_name(&key) && buckets.last().is_none_or(|last| last != clear(&key)) {
-                buckets.push(clear(&key).to_vec());
-            }
             let stored_key = self.stored_key(&key);
             let value = value.map(|value| self.encrypt(&key, &stored_key, &value)).transpose()?;
             stored.push((stored_key, value));
         }
         stored.sort_unstable_by(|(one, _), (two, _)| one.cmp(two));
-        let committed = store.commit(stored);
-        let mut sorted = self.sorted();
-        for bucket in &buckets {
-            sorted.remove(bucket);
-        }
-        committed
+        store.commit(stored)
     }
 }
 

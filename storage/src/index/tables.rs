@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ pub struct TableOptions {
     pub seed: Option<[u8; 16]>,
     /// A checkpoint is due after so many bytes of proposals, however few keys they have added.
     pub checkpoint_bytes: u64,
-    /// How many marks a conversion moves into one table.
-    pub marks_at_once: usize,
+    /// How many keys, marks or facts the conversion of an older index moves into one table.
+    pub converted_at_once: usize,
     /// How many pages one step of a merge, or of loading a filter, takes.
     pub step_pages: u64,
     /// The free space that a new table leaves.
@@ -38,7 +38,7 @@ impl Default for TableOptions {
             filter_bytes: 256 << 20,
             seed: None,
             checkpoint_bytes: 64 << 20,
-            marks_at_once: 50_000,
+            converted_at_once: 250_000,
             step_pages: 1_024,
             spare_bytes: 16 << 20,
         }
@@ -70,10 +70,6 @@ struct Losses {
 pub struct Tables {
     folder: Arc<dyn Folder>,
     options: TableOptions,
-    is_writing: AtomicBool,
-    takes_facts: AtomicBool,
-    takes_details: AtomicBool,
-    takes_balance_logs: AtomicBool,
     leased: Arc<AtomicU64>,
     losses: Mutex<Losses>,
     on_loss: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -81,17 +77,7 @@ pub struct Tables {
 
 impl Tables {
     pub(super) fn new(folder: Arc<dyn Folder>, options: TableOptions) -> Self {
-        Self {
-            folder,
-            options,
-            is_writing: AtomicBool::new(false),
-            takes_facts: AtomicBool::new(false),
-            takes_details: AtomicBool::new(false),
-            takes_balance_logs: AtomicBool::new(false),
-            leased: Arc::default(),
-            losses: Mutex::default(),
-            on_loss: OnceLock::new(),
-        }
+        Self { folder, options, leased: Arc::default(), losses: Mutex::default(), on_loss: OnceLock::new() }
     }
 
     /// The folder that holds `tables/`.
@@ -107,52 +93,6 @@ impl Tables {
     /// A seed for a group that has none yet.
     pub fn new_seed(&self) -> Seed {
         Seed(self.options.seed.unwrap_or_else(rand::random))
-    }
-
-    /// From here on checkpoints write tables, which a program that speaks only level 1 cannot read.
-    pub fn allow_writing(&self) {
-        self.is_writing.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether [`Tables::allow_writing`] was called.
-    pub fn is_writing(&self) -> bool {
-        self.is_writing.load(Ordering::Relaxed)
-    }
-
-    /// From here on tables also take the ledger's facts, which a program that speaks only level 2 cannot read.
-    #[doc(hidden)]
-    pub fn allow_facts(&self) {
-        self.takes_facts.store(true, Ordering::Relaxed);
-    }
-
-    /// Lets checkpoints store the details that only level 4 can read.
-    #[doc(hidden)]
-    pub fn allow_details(&self) {
-        self.takes_details.store(true, Ordering::Relaxed);
-    }
-
-    /// Lets checkpoints store balances in sequence, which only level 5 can read.
-    #[doc(hidden)]
-    pub fn allow_balance_logs(&self) {
-        self.takes_balance_logs.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether [`Tables::allow_balance_logs`] was called.
-    #[doc(hidden)]
-    pub fn takes_balance_logs(&self) -> bool {
-        self.takes_balance_logs.load(Ordering::Relaxed)
-    }
-
-    /// Whether [`Tables::allow_details`] was called.
-    #[doc(hidden)]
-    pub fn takes_details(&self) -> bool {
-        self.takes_details.load(Ordering::Relaxed)
-    }
-
-    /// Whether [`Tables::allow_facts`] was called.
-    #[doc(hidden)]
-    pub fn takes_facts(&self) -> bool {
-        self.takes_facts.load(Ordering::Relaxed)
     }
 
     /// Checks that a table of this size leaves the spare space free.

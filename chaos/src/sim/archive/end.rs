@@ -37,10 +37,7 @@ async fn until(patience: Duration, lacking: impl Fn() -> Option<String>) -> Resu
 /// One does not in time.
 pub(in crate::sim) async fn raised(cluster: &Cluster, nodes: &[u64]) -> Result<(), Unmet> {
     let knows = |id: u64| {
-        cluster
-            .node(id)
-            .and_then(|node| node.desk())
-            .is_some_and(|(_, node)| node.topology.kept_level() == SPOKEN)
+        cluster.node(id).and_then(|node| node.desk()).is_some_and(|(_, node)| node.topology.level() == SPOKEN)
     };
     until(WORK_OFF, || {
         nodes.iter().find(|id| !knows(**id)).map(|id| format!("node {id} is not at level {SPOKEN}"))
@@ -84,7 +81,7 @@ pub(in crate::sim) async fn lead_without_units(cluster: &Cluster, nodes: &[u64])
     cluster.mended(WORK_OFF).await
 }
 
-/// Waits until these nodes have converted their keys, and their logs are within the bound.
+/// Waits until these nodes run, and their logs are within the bound.
 ///
 /// # Errors
 /// What is left when the time is up.
@@ -96,9 +93,7 @@ pub(in crate::sim) async fn worked_off(cluster: &Cluster, nodes: &[u64]) -> Resu
         if segments > bound {
             return Some(format!("the log of {name} has {segments} segments, and its bound is {bound}"));
         }
-        let Some((_, replica)) = node.desk() else { return Some(format!("{name} is down")) };
-        let is_converting = cluster.common.groups().any(|group| replica.table_status(group).is_converting);
-        is_converting.then(|| format!("{name} has not converted its keys"))
+        node.desk().is_none().then(|| format!("{name} is down"))
     };
     until(WORK_OFF, || nodes.iter().find_map(lacking)).await
 }

@@ -19,34 +19,15 @@ use crate::sim::node::SimNode;
 
 /// How long a node that has ended at a step stays down.
 const DOWN: Duration = Duration::from_millis(300);
-/// How many runs of keys a node writes before the raise.
-const RUNS: u32 = 5;
 /// The pause between two attempts to raise the level.
 const RAISE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Starts the raise and every fault at its time. Nothing begins or lasts beyond `faulty_ms`.
 pub(in crate::sim) fn start(cluster: &Arc<Cluster>, plan: &ArchivePlan, faulty_ms: u64) {
     let begin = Instant::now();
-    if plan.raise_at_ms > 0 && plan.stays_at_level_two {
-        let (cluster, after) = (cluster.clone(), Duration::from_millis(plan.raise_at_ms.min(faulty_ms) / 2));
-        tokio::spawn(async move {
-            sleep(after).await;
-            while !cluster.raise_to_two().await {
-                sleep(RAISE_PAUSE).await;
-            }
-        });
-    }
     if plan.raise_at_ms > 0 {
         let (cluster, at) = (cluster.clone(), begin + Duration::from_millis(plan.raise_at_ms.min(faulty_ms)));
         tokio::spawn(async move {
-            // Below level 2 a simulated ledger is too small for checkpoints of its own, and only those leave something to convert.
-            for run in 1..=RUNS {
-                sleep_until(begin + (at - begin) * run / (RUNS + 1)).await;
-                cluster
-                    .ids()
-                    .filter_map(|id| cluster.node(id))
-                    .for_each(|node| node.checkpoint(Duration::ZERO));
-            }
             sleep_until(at).await;
             while !cluster.raise_level().await {
                 sleep(RAISE_PAUSE).await;

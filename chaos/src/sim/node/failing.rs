@@ -10,7 +10,6 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::SimNode;
-use crate::sim::counts::Counted;
 use crate::sim::fault::FaultKind;
 use crate::sim::folder::WatchedFolder;
 use crate::sim::invariants::Witness;
@@ -35,10 +34,8 @@ pub(super) struct Told {
 impl Reports for Told {
     fn event(&self, group: u32, kind: &str, message: String) {
         self.trace.event(format_args!("{kind}: {message}"));
-        match kind {
-            "tables_converted" => self.witness.count(Counted::Conversion),
-            "copy_begun" => self.folder.on_copy_begun(group),
-            _ => {}
+        if kind == "copy_begun" {
+            self.folder.on_copy_begun(group);
         }
     }
 

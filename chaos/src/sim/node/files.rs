@@ -26,7 +26,7 @@ impl SimNode {
             filter_bytes: FILTER_BYTES[usize::try_from(drawn % 3).unwrap_or(0)],
             seed: Some(u128::from(drawn).to_le_bytes()),
             checkpoint_bytes: self.archive.checkpoint_bytes,
-            marks_at_once: 100,
+            converted_at_once: 100,
             step_pages: 4,
             spare_bytes: 0,
         };

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use tercet_ledger::ledger::Cluster;
 use tercet_proto::topology::Topology;
-use tercet_replica::level;
 use tercet_replica::proof::ProofSink as _;
 use tercet_replica::raft::codec::decode_vote;
 use tercet_replica::raft::group::{Group, IndexFit};
@@ -278,10 +277,8 @@ async fn keep_topology(replica: Arc<Replica>, directory: Arc<Directory>) {
                 Some(Err(error)) => return replica.fail(error.to_string()),
                 Some(Ok(has_changed)) => {
                     replica.topology.assume_kept();
-                    if let Some(cluster) =
-                        replica.topology.cluster().filter(|cluster| cluster.level > level::FIRST)
-                    {
-                        directory.raised.get_or_init(|| Cluster::clone(&cluster));
+                    if let Some(cluster) = replica.topology.cluster() {
+                        directory.formed.get_or_init(|| Cluster::clone(&cluster));
                     }
                     for group in replica.groups.running().iter().filter(|_| has_changed) {
                         group.reseat(&replica.params_of(group.id()));

@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt, future};
 use tercet_clearing::records::timeout_key;
 use tercet_clearing::{Host, Journals, Reply};
 use tercet_ledger::ledger::{
-    Command, EntryOutcome, HeldReturn, IndexFault, KeyIndex, Ledger, Outcome, Pair, PreparedCommand,
+    Command, EntryOutcome, HeldReturn, IndexFault, KeyIndex, Ledger, Outcome, PreparedCommand,
     ProposalBuilder, ProposalHeader,
 };
 use tercet_ledger::records::PRODUCTION;
@@ -30,10 +30,6 @@ struct EmptyIndex;
 
 impl KeyIndex for EmptyIndex {
     fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, IndexFault> {
-        Ok(None)
-    }
-
-    fn floor(&self, _: &[u8], _: &[u8]) -> Result<Option<Pair>, IndexFault> {
         Ok(None)
     }
 

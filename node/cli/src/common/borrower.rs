@@ -22,7 +22,7 @@ impl<'a> Borrower<'a> {
         let scratch = Scratch::new(parent, &[])?;
         let own = scratch.index.tables().ok_or_else(|| Failure::failed("the scratch index has no tables"))?;
         let lent = Lent::new(repository, own.folder().clone());
-        scratch.index.attach(std::sync::Arc::new(lent.clone()), TableOptions::default()).allow_writing();
+        scratch.index.attach(std::sync::Arc::new(lent.clone()), TableOptions::default());
         Ok(Self { repository, lent, scratch })
     }
 

@@ -85,9 +85,7 @@ impl Scratch {
             |error: &dyn std::fmt::Display| Failure::failed(format!("{}: {error}", dir.path.display()));
         let key = Key::generate().map_err(|error| failed(&error))?;
         let index = Index::open_keyed(&dir.path.join("index"), Some(&key)).map_err(|error| failed(&error))?;
-        index
-            .attach(cipher::folder(DirFolder::new(&dir.path), Some(&key)), TableOptions::default())
-            .allow_writing();
+        index.attach(cipher::folder(DirFolder::new(&dir.path), Some(&key)), TableOptions::default());
         Ok(Self { index: Arc::new(index), _dir: dir })
     }
 }

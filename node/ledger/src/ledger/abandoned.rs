@@ -131,7 +131,7 @@ impl Ledger {
     /// Group 0: whether the cluster's level lets it record the ends of old logs.
     #[must_use]
     pub fn records_ends(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.level >= level::RECORDED_ENDS)
+        self.cluster().is_some_and(|cluster| cluster.level >= level::legacy::RECORDED_ENDS)
     }
 
     /// Group 0: the history that a restore to the present state abandons.
@@ -157,7 +157,8 @@ impl Ledger {
 
     /// Remembers what a takeover abandons. Call it before the epoch is opened.
     pub(super) fn abandon_epoch(&mut self, index: u64, record: &Record) {
-        let is_tracked = self.cluster().is_some_and(|cluster| cluster.level >= level::RECOVERY);
+        let is_tracked =
+            self.cluster().is_some_and(|cluster| cluster.level >= level::legacy::TRACKED_HISTORIES);
         if is_tracked
             && record.number() > self.epoch()
             && let Some(history) = self.present_history(&record.epoch().id)

@@ -21,9 +21,9 @@ use super::command::AppendView;
 use super::conditions;
 use super::days::Booking;
 use super::journal::Journal;
+use super::key_record::{CONTENT_BYTES, KeyRecord};
 use super::keys::{JournalKey, Keys, READ_AHEAD};
 use super::references::{self, Claims, Obstacle, Resolved};
-use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
 use super::wording::{RefusedEntry, after_earlier_entries};
 
@@ -86,7 +86,7 @@ pub(super) struct Request<'a, 'p> {
     pub(super) view: &'a AppendView<'p>,
     pub(super) entries: &'a [HashedEntry<'p>],
     /// The entries' keys, unless the journal is as new as the proposal.
-    pub(super) keys: &'a [Option<JournalKey<'p>>],
+    pub(super) keys: &'a [Option<JournalKey>],
     pub(super) witnesses: &'a [Witness<'p>],
 }
 
@@ -153,7 +153,6 @@ pub(super) fn append(
         journal.name,
         journal.head.seq,
     );
-    keys.keep(mark);
     journal.settle(effects, log_index);
     pending.carry_out(journal, log_index);
     if new > 0 {
@@ -215,7 +214,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
     fn take_all(
         &mut self,
         entries: &[HashedEntry<'p>],
-        prepared: &[Option<JournalKey<'p>>],
+        prepared: &[Option<JournalKey>],
     ) -> Result<(), LedgerError> {
         let most = READ_AHEAD.min(entries.len());
         let mut keys = SmallVec::<[_; 1]>::with_capacity(most);
@@ -243,7 +242,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         &mut self,
         number: usize,
         (entry, hashes): (&HashedEntry<'p>, &[u64]),
-        key: &JournalKey<'_>,
+        key: &JournalKey,
     ) -> Result<(), LedgerError> {
         let (entry, content_hash) = (&entry.view, entry.content_hash);
         let content = first_bytes(&content_hash);

@@ -381,12 +381,12 @@ impl Balances {
     }
 
     /// The changes since the last call of what is not placed, by log index. None: they are placed by now.
-    pub(super) fn take_unplaced(&mut self, has_details: bool) -> Vec<(u64, Option<Vec<u8>>)> {
+    pub(super) fn take_unplaced(&mut self) -> Vec<(u64, Option<Vec<u8>>)> {
         let Some(unplaced) = &mut self.unplaced else { return Vec::new() };
         let encode = |rows: Vec<(u32, &Before)>| {
             let mut value = Vec::with_capacity(rows.len() * 64);
             for (balance, before) in rows {
-                put_before(&mut value, self.table.key(balance as usize), before, has_details);
+                put_before(&mut value, self.table.key(balance as usize), before);
             }
             value
         };

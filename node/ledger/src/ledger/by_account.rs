@@ -16,8 +16,8 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
 
 use super::journal::Journal;
+use super::key_record::{CONTENT_BYTES, KeyRecord};
 use super::keys::{Keys, Marker, MarkerKind};
-use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
 
 type Nets = BTreeMap<Box<str>, i128>;

@@ -116,7 +116,7 @@ impl Catalog {
     ) -> (&Cluster, bool) {
         let new = self.cluster.is_none();
         let operations = Operations::default();
-        let formed = Cluster { id, version, level: level::FIRST, operations, topology };
+        let formed = Cluster { id, version, level: level::legacy::FORMED, operations, topology };
         let cluster = self.cluster.get_or_insert(formed);
         if new {
             self.changed.extend([cluster_pair(group, cluster)]);
@@ -144,7 +144,7 @@ impl Catalog {
             return;
         }
         let operations = Operations::default();
-        let cluster = Cluster { id, version: index, level: level::SETTLEMENT, operations, topology };
+        let cluster = Cluster { id, version: index, level: level::legacy::REBORN, operations, topology };
         self.changed.extend([cluster_pair(group, self.cluster.insert(cluster))]);
         if let Some(toml) = access {
             self.access = AccessText { version: index, toml };

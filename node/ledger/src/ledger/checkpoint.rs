@@ -8,7 +8,6 @@
 //! [`Ledger::fill_checkpoint`] takes that in small portions, between which entries are applied. What changes before its turn comes is saved first.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use tercet_proto::canonical::HashedEntry;
 use tercet_proto::v1::entry::Kind;
@@ -24,8 +23,8 @@ use super::facts::Fact;
 use super::hold_codec::{encode_hold, load_hold};
 use super::holds::Block;
 use super::journal::Journal;
-use super::kept::{Kept, Stored, Taken};
-use super::keys::{Frozen, Stage};
+use super::kept::{Stored, Taken};
+use super::keys::Frozen;
 use super::marks::Mark;
 use super::policies::Policies;
 use super::regime::RegimeState;
@@ -53,16 +52,13 @@ pub struct Checkpoint {
     writes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     keys: Arc<Frozen>,
     marks: Vec<(u32, Arc<Vec<Mark>>)>,
-    /// The facts that go into the index, by tag and journal, and those that go into the table.
-    numbered: Vec<(u8, u32, Arc<dyn Taken>)>,
     facts: NewFacts,
     /// The journals whose balances, accounts and holds it still has to take.
     unfilled: Vec<u32>,
 }
 
 impl Checkpoint {
-    /// Writes its keys, marks and facts as a durable table, if its index has [tables](KeyIndex::tables) that may be written. Once that has succeeded, a
-    /// further call does nothing.
+    /// Writes its keys, marks and facts as a durable table. Once that has succeeded, a further call does nothing.
     ///
     /// # Errors
     /// The table cannot be written. Nothing is lost: fill the checkpoint again, and call it again.
@@ -78,16 +74,6 @@ impl Checkpoint {
         assert!(self.unfilled.is_empty(), "a checkpoint is written before it is filled");
         let mut writes = self.writes.clone();
         writes.extend(self.keys.to_writes(self.group));
-        for (journal, marks) in self.marks.iter().filter(|_| !self.keys.is_table()) {
-            for mark in marks.iter() {
-                let (key, value) = mark_pair(self.group, *journal, mark);
-                writes.push((key, Some(value)));
-            }
-        }
-        for &(tag, journal, ref values) in &self.numbered {
-            let write = |(number, value)| (Fact { tag, journal, number }.key(self.group), Some(value));
-            writes.extend(values.encoded().into_iter().map(write));
-        }
         writes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         let twice = || writes.windows(2).find(|pair| pair[0].0 == pair[1].0);
         debug_assert!(twice().is_none(), "a checkpoint writes a key twice: {:?}", twice());
@@ -96,20 +82,17 @@ impl Checkpoint {
 }
 
 impl Ledger {
-    /// Takes the changes since the last checkpoint. None if there are none, or if a checkpoint is still being written. The caller
-    /// must write the result (never beyond what its log has flushed), retry until that succeeds, then call
+    /// Takes the changes since the last checkpoint. None if there are none, if a checkpoint is still being written, or if the index has no
+    /// [tables](KeyIndex::tables). The caller must write the result (never beyond what its log has flushed), retry until that succeeds, then call
     /// [`Ledger::finish_checkpoint`]. No other checkpoint contains these changes: the next one has only later ones.
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
         let applied = self.applied?;
-        let stage = self.keys.next_stage();
-        let (writes_tables, has_facts) = (stage > Stage::Runs, stage >= Stage::ConvertingFacts);
-        let has_changes = self.checkpointed != self.applied || stage != self.keys.stage;
-        if self.checkpointing || self.ensure_whole().is_err() || !has_changes {
+        let files = self.keys.tables.files()?.clone();
+        if self.checkpointing || self.ensure_whole().is_err() || self.checkpointed == self.applied {
             return None;
         }
         let meta = self.encode_meta(applied);
         let name = [[TAG_META].as_slice(), &meta, &self.checkpointed_entries.to_le_bytes()].concat();
-        self.keys.enter(stage);
         self.checkpointing = true;
         self.checkpointed = self.applied;
         self.checkpointed_entries = self.entry_count();
@@ -118,9 +101,7 @@ impl Ledger {
         let mut pairs = self.catalog.take_changed();
         pairs.extend(self.abandoned.take_changed(self.group));
         pairs.push((store::prefix(self.group, TAG_META), meta));
-        if writes_tables {
-            pairs.extend(self.odd_names.take_rows(self.group));
-        }
+        pairs.extend(self.odd_names.take_rows(self.group));
         if let Some(policies) = self.policies.take_changed() {
             pairs.push((store::prefix(self.group, TAG_POLICIES), policies));
         }
@@ -129,28 +110,21 @@ impl Ledger {
         }
         let mut writes: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
         writes.extend(removed.into_iter().map(|key| (key, None)));
-        let (mut marks, mut numbered, mut facts) = (Vec::new(), Vec::new(), NewFacts::default());
+        let (mut marks, mut facts) = (Vec::new(), NewFacts::default());
         let mut unfilled = Vec::new();
-        let has_details = self.keys.tables.files().is_some_and(|files| files.takes_details());
-        let has_logs = self.keys.tables.files().is_some_and(|files| files.takes_balance_logs());
         let shown_from = self.shown_from();
         for journal in &mut self.journals {
             journal.balances.placed(shown_from);
-            take_changed(journal, has_details, &mut writes);
-            journal.balance_log.begin(&mut journal.balances, journal.since_cutoff.as_ref(), has_logs);
+            take_changed(journal, &mut writes);
+            journal.balance_log.begin(&mut journal.balances, journal.since_cutoff.as_ref());
             journal.accounts.freeze();
-            let block_entries = journal.hold_rows.begin(has_facts, has_logs);
-            journal.holds.freeze(block_entries);
+            journal.hold_rows.begin();
+            journal.holds.freeze();
             unfilled.push(journal.id);
             marks.extend(journal.marks.freeze().map(|frozen| (journal.id, frozen)));
-            if !has_facts && !self.keeps_fates.load(Ordering::Relaxed) {
-                journal.fates = Kept::default();
-            } else if !has_details && !journal.options.timeouts.is_used() {
-                journal.fates.map_new(|fate| fate.without_details());
-            }
             let closed = journal.days.closed.freeze();
             let stored = std::mem::replace(&mut journal.stored_session, journal.days.newest_number());
-            if let Some(closed) = closed.as_ref().filter(|_| has_facts) {
+            if let Some(closed) = &closed {
                 // These had rows while they were open.
                 let key = |number| Fact { tag: TAG_SESSION, journal: journal.id, number }.key(self.group);
                 writes.extend(closed.range(..=u64::from(stored)).map(|(number, _)| (key(*number), None)));
@@ -163,15 +137,11 @@ impl Ledger {
                 (TAG_FATE, journal.fates.freeze().map(|frozen| frozen as _)),
             ];
             for (tag, values) in taken.into_iter().filter_map(|(tag, values)| Some((tag, values?))) {
-                if has_facts {
-                    facts.add(tag, journal.id, values);
-                } else {
-                    numbered.push((tag, journal.id, values));
-                }
+                facts.add(tag, journal.id, values);
             }
         }
-        let (group, keys) = (self.group, self.keys.freeze(&name));
-        Some(Checkpoint { applied, group, writes, keys, marks, numbered, facts, unfilled })
+        let (group, keys) = (self.group, self.keys.freeze(files, &name));
+        Some(Checkpoint { applied, group, writes, keys, marks, facts, unfilled })
     }
 
     /// Takes the next portion of what belongs to a checkpoint. False: it has everything, or [`Checkpoint::write_table`] tells what it lacks.
@@ -214,16 +184,11 @@ impl Ledger {
         // This is asked after each proposal, and counting all entries would visit every journal.
         let waiting = self.entries_since_checkpoint();
         let entries = self.checkpointed_entries.saturating_add(waiting);
-        match self.keys.tables.files().filter(|_| self.keys.writes_tables()) {
-            _ if self.checkpointing => false,
-            None => turn.is_due(entries, waiting),
-            Some(files) => {
-                turn.is_table_due(entries, waiting)
-                    || turn.is_due_by_bytes(self.bytes_since_checkpoint, files.options().checkpoint_bytes)
-                    // A conversion begins with a checkpoint.
-                    || self.keys.next_stage() != self.keys.stage && self.is_converting()
-            }
-        }
+        self.keys.tables.files().is_some_and(|files| {
+            let is_due_by_bytes =
+                turn.is_due_by_bytes(self.bytes_since_checkpoint, files.options().checkpoint_bytes);
+            !self.checkpointing && (turn.is_due(entries, waiting) || is_due_by_bytes)
+        })
     }
 
     /// A closed session keeps all its positions in memory until the next checkpoint, however small the entry is that closes it. So that entry
@@ -273,7 +238,7 @@ impl Ledger {
     /// table is missing or bad, the state is restored all the same, and its [tables](Ledger::tables) are lost.
     ///
     /// # Errors
-    /// The index cannot be read, or was not written by a checkpoint: rebuild it from the log.
+    /// The index cannot be read, or was not written by a checkpoint: rebuild it from the log. It [needs a conversion](super::needs_conversion).
     pub fn restore(group: u32, keys: Arc<dyn KeyIndex>) -> Result<Self, LedgerError> {
         let Some(meta) = keys.get(&store::prefix(group, TAG_META))? else {
             let mut empty = true;
@@ -311,8 +276,7 @@ impl Ledger {
         ledger.accounts = ledger.journals.iter().map(Journal::account_count).sum();
         ledger.checkpointed_entries = ledger.entry_count();
         ledger.journals.iter().for_each(|journal| ledger.odd_names.note_accounts(journal));
-        let entries = ledger.checkpointed_entries;
-        ledger.keys.restore(entries, &mut |journal, key| ledger.odd_names.note_key(journal, key))?;
+        ledger.keys.restore()?;
         ledger.odd_names.load_rows(group, keys.as_ref())?;
         Ok(ledger)
     }
@@ -418,7 +382,7 @@ fn take_frozen(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>
 }
 
 /// Takes what has changed in a journal since the last checkpoint, except what the checkpoint takes as a whole or in portions.
-fn take_changed(journal: &mut Journal, has_details: bool, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>) {
+fn take_changed(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>) {
     let group = journal.creation.group;
     if std::mem::take(&mut journal.dirty) {
         let sessions = open_sessions(journal).map(|record| session_pair(group, journal.id, &record));
@@ -427,7 +391,7 @@ fn take_changed(journal: &mut Journal, has_details: bool, writes: &mut Vec<(Vec<
     for (key, net) in journal.balances.take_changed_nets() {
         writes.push((journal.key(TAG_NET, &key), net));
     }
-    for (log_index, value) in journal.balances.take_unplaced(has_details) {
+    for (log_index, value) in journal.balances.take_unplaced() {
         writes.push((journal.key(TAG_UNPLACED, &log_index.to_be_bytes()), value));
     }
 }

@@ -3,8 +3,6 @@
 //! Invariant: an entry is judged by the state before its request. Beside postings, nothing changes until the whole request is accepted, so
 //! there is nothing to take back.
 
-use std::sync::atomic::Ordering;
-
 use tercet_proto::canonical::{BodyView, BusinessDate, CurrencySpec, EntryView, SealView};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -212,10 +210,5 @@ impl Ledger {
                 journal.kept(&journal.fates, (TAG_FATE, seq), &self.keys)?.map_or(only(State::Ended), told)
             }
         })
-    }
-
-    /// From here on, checkpoints store the fates of holds. That needs level 2.
-    pub fn keep_fates(&self) {
-        self.keeps_fates.store(true, Ordering::Relaxed);
     }
 }

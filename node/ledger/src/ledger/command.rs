@@ -397,10 +397,10 @@ impl PreparedCommand {
             )
     }
 
-    /// Whether it belongs to the opening of an epoch. No other command may precede the opening.
+    /// Whether it may precede the opening of an epoch. A raise may, because the level decides what the opening records.
     #[must_use]
     pub fn opens_epoch(&self) -> bool {
-        matches!(self.bytes.first(), Some(&(KIND_OPEN_EPOCH | KIND_ADOPT_JOURNAL)))
+        matches!(self.bytes.first(), Some(&(KIND_OPEN_EPOCH | KIND_ADOPT_JOURNAL | KIND_RAISE_LEVEL)))
     }
 
     /// The class that it must be placed as. `default_of` returns the class of its journal; `city` counts as long as there is no

@@ -1,6 +1,6 @@
 //! A hash over a ledger's whole state, for tests and checks.
 //!
-//! Invariant: it depends on the applied log alone: not on where the checkpoints lie, on what is in the index and what in tables, or on the seed of their
+//! Invariant: it depends on the applied log alone: not on where the checkpoints lie, or on the seed of the tables'
 //! hashes. So a key counts by its record, whose content hash covers the key's text.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use super::journal::Journal;
 use super::kept::{Kept, Stored};
 use super::store::{
     self, LedgerError, Pair, TAG_ACCOUNT, TAG_FATE, TAG_KEY, TAG_MARK, TAG_META, TAG_NET, TAG_POLICIES,
-    TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT,
+    TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SETTLEMENT,
 };
 
 impl Ledger {
@@ -57,13 +57,6 @@ impl Ledger {
             pairs.extend(journal.holds.after(0).map(|(seq, hold)| hold_pair(journal, seq, hold)));
             pairs.extend(journal.balances.nets().map(|(key, net)| (journal.key(TAG_NET, &key), net)));
         }
-        // What is in memory is newer.
-        for tag in [TAG_MARK, TAG_REVERSAL, TAG_SESSION, TAG_SETTLEMENT, TAG_SEAL] {
-            self.keys.index().scan_prefix(&store::prefix(group, tag), &mut |key, value| {
-                pairs.insert(key.to_vec(), value.to_vec());
-                true
-            })?;
-        }
         // A replica may lack fates.
         let mut in_tables = BTreeSet::new();
         self.keys.tables.each_record(&mut |record| {
@@ -72,6 +65,7 @@ impl Ledger {
         for fact in in_tables {
             pairs.insert(fact.key(group), self.keys.fact(fact)?.ok_or(LedgerError::Corrupt("fact"))?);
         }
+        // What is in memory is newer.
         for journal in &self.journals {
             pairs.extend(journal.marks.in_memory().map(|mark| mark_pair(group, journal.id, mark)));
             pairs.extend(numbered_pairs(journal, TAG_REVERSAL, &journal.reversals));

@@ -7,7 +7,7 @@ use tercet_storage::table::{Row, Seed};
 
 use super::facts::{CORRUPT, Fact, FactRows, LENGTH_AT, LONG, VALUE_AT, mark_of};
 use super::kept::Taken;
-use super::keys::{Keys, Stage};
+use super::keys::Keys;
 use super::store::{LedgerError, TAG_FATE};
 
 /// So many editions are looked for at once. Applying waits meanwhile.
@@ -80,16 +80,11 @@ struct Found {
 impl Keys {
     /// The value of a fact as the last checkpoint has left it.
     pub(super) fn fact(&self, fact: Fact) -> Result<Option<Vec<u8>>, LedgerError> {
-        if self.stage >= Stage::ConvertingFacts {
-            let found = match self.newest_edition(fact)? {
-                Some((_, found)) => Some(found),
-                None => self.edition(fact, 0)?,
-            };
-            if let Some(found) = found {
-                return self.value_of(&found).map(Some);
-            }
-        }
-        if self.stage == Stage::Facts { Ok(None) } else { Ok(self.index.get(&fact.key(self.group))?) }
+        let found = match self.newest_edition(fact)? {
+            Some((_, found)) => Some(found),
+            None => self.edition(fact, 0)?,
+        };
+        found.map(|found| self.value_of(&found)).transpose()
     }
 
     /// The highest edition from 1 on. Its number is doubled until one is missing, and then the gap is halved.

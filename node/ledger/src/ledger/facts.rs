@@ -1,10 +1,10 @@
 //! *Facts* are what a journal keeps for ever by a number: how a hold has ended, what is undone of an entry, a closed session, how far that is
-//! settled, and a seal. Below level 3 they are rows of the index. From then on they lie in tables, beside the keys.
+//! settled, and a seal. They lie in tables, beside the keys.
 //!
-//! A table never changes, so a checkpoint writes a changed fact as its next *edition*. Edition 0 is the one that the index had.
+//! A table never changes, so a checkpoint writes a changed fact as its next *edition*. Edition 0 is one that was converted from a row of the index (`legacy.rs`).
 //!
 //! Invariants: an edition is in one table only; the editions from 1 on have no gap; a lookup answers with the highest one; only the conversion
-//! writes edition 0, and no checkpoint writes a fact into the index once that has begun.
+//! writes edition 0.
 //!
 //! ```text
 //! row's hash    that of a key of journal FACTS: tag u8, journal u32, number u64, edition u64

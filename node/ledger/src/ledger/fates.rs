@@ -1,7 +1,7 @@
 //! How holds have ended.
 //!
-//! Invariant: no rule reads a fate, and replicas do not compare them. So a replica may lack some: a checkpoint drops them below level 2, and
-//! their details below level 4.
+//! Invariant: no rule reads a fate, and replicas do not compare them. So a replica may lack some: checkpoints of level 1 have none, and
+//! those below level 4 lack their details.
 
 use tercet_proto::canonical::{BusinessDate, CanonicalError, EntryView, Reader};
 use tercet_proto::v1;
@@ -43,15 +43,6 @@ impl Fate {
     /// What becomes of an open hold if no entry ends it. None: it stays open.
     pub(super) fn at_expiry(hold: &Hold) -> Option<Self> {
         hold.expires_on.map(|date| Self::Expired(date, Some(hold.sum_left())))
-    }
-
-    /// The form that levels 2 and 3 store.
-    pub(super) const fn without_details(self) -> Self {
-        match self {
-            Self::Posted(_) => self,
-            Self::Voided(seq, _) => Self::Voided(seq, None),
-            Self::Expired(date, _) => Self::Expired(date, None),
-        }
     }
 
     /// What a reader is told who is shown the journal through entry `head`, on `date`. `reserved` is the sum of the hold's postings.

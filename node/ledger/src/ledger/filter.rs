@@ -11,13 +11,6 @@
 const SALT: [u32; 8] =
     [0x47b6_137b, 0x4497_4d91, 0x8824_ad5b, 0xa2b7_289d, 0x7054_95c7, 0x2df1_424b, 0x9efc_4947, 0x5c6b_fb31];
 
-/// Capacity of the first part. Each further part has twice the capacity of the one before: a new key is looked up in all parts, and at
-/// least a quarter of their memory is in use.
-const FIRST_KEYS: usize = 1 << 20;
-/// Bits per key of a growing filter, which give 0.1 % false positives. Each false positive is looked up in the filters of all runs,
-/// and the number of runs grows with the number of keys.
-const GROWING_BITS_PER_KEY: usize = 16;
-
 #[derive(Debug, Clone, Copy, Default)]
 #[repr(align(32))]
 struct Block([u32; SALT.len()]);
@@ -84,50 +77,6 @@ impl Filter {
     }
 }
 
-/// A filter for any number of keys.
-#[derive(Debug)]
-pub(super) struct GrowingFilter {
-    parts: Vec<Filter>,
-    /// Number of keys in the newest part.
-    keys: usize,
-    /// Capacity of the newest part.
-    capacity: usize,
-}
-
-impl GrowingFilter {
-    pub(super) fn new(expected_keys: usize) -> Self {
-        Self::with_capacity(expected_keys.max(FIRST_KEYS))
-    }
-
-    pub(super) fn with_capacity(capacity: usize) -> Self {
-        Self { parts: vec![Filter::new(capacity, GROWING_BITS_PER_KEY)], keys: 0, capacity }
-    }
-
-    pub(super) fn insert(&mut self, hash: u64) {
-        if self.keys >= self.capacity {
-            self.capacity = self.capacity.saturating_mul(2);
-            self.keys = 0;
-            self.parts.push(Filter::new(self.capacity, GROWING_BITS_PER_KEY));
-        }
-        if let Some(part) = self.parts.last_mut() {
-            part.insert(hash);
-            self.keys += 1;
-        }
-    }
-
-    /// Reads the blocks of this hash, so that the processor's cache has them.
-    pub(super) fn prefetch(&self, hash: u64) {
-        for part in &self.parts {
-            std::hint::black_box(part.blocks[part.place(hash).0].0[0]);
-        }
-    }
-
-    /// False: a key with this hash was never inserted.
-    pub(super) fn may_contain(&self, hash: u64) -> bool {
-        self.parts.iter().any(|part| part.may_contain(hash))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -153,16 +102,5 @@ mod tests {
             assert!(passed <= at_most, "{passed} of 100,000 at {bits_per_key} bits a key");
         }
         assert!(!Filter::new(0, 16).may_contain(hash(1)), "no key");
-    }
-
-    #[test]
-    fn it_grows_without_forgetting() {
-        let mut filter = GrowingFilter::new(0);
-        let keys = FIRST_KEYS + 1_000;
-        (0..keys).for_each(|key| filter.insert(hash(key)));
-        assert_eq!(filter.parts.len(), 2);
-        assert!((0..keys).all(|key| filter.may_contain(hash(key))));
-        let passed = false_positives(|hash| filter.may_contain(hash));
-        assert!(passed <= 160, "{passed} of 100,000");
     }
 }

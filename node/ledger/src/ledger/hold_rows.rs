@@ -1,10 +1,11 @@
 //! Which row of the index has an open hold.
 //!
-//! Below level 3 a row's key is the hold's sequence number. But the index never frees a leaf that was emptied, and a start reads all of them. So
-//! from level 3 on a hold takes the lowest free *slot*, and the keys stay within a range that the number of open holds bounds.
+//! Writing a row costs more than booking a hold, so the holds among 16 consecutive entries share one, as a *block*. The index never frees a leaf
+//! that was emptied, and a start reads all of them. So a block takes the lowest free *slot*, and the keys stay within a range that the number of
+//! open holds bounds.
 //!
-//! Writing a row costs more than booking a hold. So from level 5 on, the holds among 16 consecutive entries share a slot, as a *block*. A hold
-//! with a row of its own moves there when anything in its block changes.
+//! Below level 5 a hold had a slot of its own, and below level 3 a row under its sequence number. Such a hold moves into its block when anything
+//! in that changes.
 //!
 //! Invariants: a hold is in at most one row; a checkpoint writes a key once, so a slot is free only for the next one; a hold
 //! that begins and ends between two checkpoints costs no write.
@@ -31,7 +32,7 @@ const KEPT_SLOTS: u64 = 1 << 14;
 const SLOTS_MAX: u64 = 2 * MAX_OPEN_HOLDS as u64;
 /// Marks a sequence number as the first one of a block.
 const BLOCK: u64 = 1 << 63;
-const BLOCK_ENTRIES: u64 = 16;
+pub(super) const BLOCK_ENTRIES: u64 = 16;
 
 /// The key of a row behind the journal, and its value. None: the row is removed.
 type Write = (u64, Option<Vec<u8>>);
@@ -46,25 +47,16 @@ pub(super) struct HoldRows {
     free: BTreeSet<u64>,
     /// Those that the present checkpoint has freed.
     freed: Vec<u64>,
-    has_slots: bool,
-    /// Once it is set, it stays: a hold in a block must not get a row of its own, too.
-    has_blocks: bool,
 }
 
 impl HoldRows {
-    /// Begins a checkpoint, which may give slots to new holds, and may put them into blocks. Returns how many entries share a row.
-    pub(super) fn begin(&mut self, has_slots: bool, may_have_blocks: bool) -> u64 {
+    /// Begins a checkpoint.
+    pub(super) fn begin(&mut self) {
         self.free.extend(self.freed.drain(..));
-        self.has_blocks |= has_slots && may_have_blocks;
-        self.has_slots = has_slots || self.has_blocks;
-        if self.has_blocks { BLOCK_ENTRIES } else { 1 }
     }
 
     /// What a checkpoint writes for the entries from `first_seq` on that share a row. `holds` has the contents of the open ones among them.
-    pub(super) fn write(&mut self, first_seq: u64, mut holds: Vec<(u64, Vec<u8>)>) -> Vec<Write> {
-        if !self.has_blocks {
-            return Vec::from_iter(self.write_row(first_seq, holds.pop().map(|(_, hold)| hold)));
-        }
+    pub(super) fn write(&mut self, first_seq: u64, holds: Vec<(u64, Vec<u8>)>) -> Vec<Write> {
         let singles = Vec::from_iter(
             self.keys.range(first_seq..first_seq + BLOCK_ENTRIES).map(|(seq, _)| (*seq, None)),
         );
@@ -80,15 +72,12 @@ impl HoldRows {
             return Some((key, (FIRST_SLOT..FIRST_SLOT + KEPT_SLOTS).contains(&key).then(Vec::new)));
         };
         let key = *self.keys.entry(seq).or_insert_with(|| {
-            if !self.has_slots {
-                return seq;
-            }
             self.free.pop_first().unwrap_or_else(|| {
                 self.slots += 1;
                 FIRST_SLOT + self.slots - 1
             })
         });
-        Some((key, Some(if key < FIRST_SLOT { hold } else { [&seq.to_le_bytes()[..], &hold].concat() })))
+        Some((key, Some([&seq.to_le_bytes()[..], &hold].concat())))
     }
 
     /// Takes the rows of the index, in their order. Returns the sequence number and the content of each hold in a row.
@@ -113,7 +102,6 @@ impl HoldRows {
         if self.keys.insert(seq, key).is_some() {
             return Err(CORRUPT);
         }
-        self.has_blocks |= seq >= BLOCK;
         seq.checked_sub(BLOCK)
             .map_or_else(|| Ok(vec![(seq, hold)]), |first_seq| decode_block(first_seq, hold))
     }

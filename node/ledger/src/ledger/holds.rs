@@ -10,6 +10,9 @@ use tercet_proto::limits::{MAX_HELD_POSTINGS, MAX_OPEN_HOLDS};
 
 use super::balances::Line;
 
+/// The bits of a sequence number that tell the entries of a block apart.
+const BLOCK_MASK: u64 = super::hold_rows::BLOCK_ENTRIES - 1;
+
 /// How many expired records a new hold removes at least, so that they do not stay until the place is full.
 const SWEPT: usize = 4;
 
@@ -77,8 +80,6 @@ pub(super) struct Holds {
     /// came to them, as they were.
     frozen: BTreeSet<u64>,
     saved: Vec<Block>,
-    /// The bits in which the sequence numbers of one such block differ.
-    block_mask: u64,
 }
 
 /// The open holds among some consecutive entries. They share a row of the index.
@@ -98,7 +99,7 @@ impl Holds {
 
     /// Sets a hold, or removes it. Returns what it was before.
     pub(super) fn set(&mut self, seq: u64, hold: Option<Hold>) -> Option<Hold> {
-        if let Some(first_seq) = self.frozen.take(&(seq & !self.block_mask)) {
+        if let Some(first_seq) = self.frozen.take(&(seq & !BLOCK_MASK)) {
             self.saved.push(self.block(first_seq));
         }
         self.changed.insert(seq);
@@ -146,17 +147,14 @@ impl Holds {
     }
 
     fn block(&self, first_seq: u64) -> Block {
-        let holds = self.open.range(first_seq..=first_seq | self.block_mask);
+        let holds = self.open.range(first_seq..=first_seq | BLOCK_MASK);
         Block { first_seq, holds: holds.map(|(seq, hold)| (*seq, hold.clone())).collect() }
     }
 
-    /// Begins a checkpoint: [`Holds::take_frozen`] returns the blocks that have changed since the last one, as they are now. `block_entries`
-    /// is a power of two.
-    pub(super) fn freeze(&mut self, block_entries: u64) {
+    /// Begins a checkpoint: [`Holds::take_frozen`] returns the blocks that have changed since the last one, as they are now.
+    pub(super) fn freeze(&mut self) {
         assert!(self.frozen.is_empty() && self.saved.is_empty(), "a checkpoint was not taken to its end");
-        self.block_mask = block_entries - 1;
-        self.frozen =
-            std::mem::take(&mut self.changed).into_iter().map(|seq| seq & !self.block_mask).collect();
+        self.frozen = std::mem::take(&mut self.changed).into_iter().map(|seq| seq & !BLOCK_MASK).collect();
     }
 
     /// Blocks with up to `count` holds of the checkpoint that has begun. None: it has all of them.
@@ -164,7 +162,7 @@ impl Holds {
         if self.frozen.is_empty() && self.saved.is_empty() {
             return None;
         }
-        let count = count >> self.block_mask.count_ones();
+        let count = count >> BLOCK_MASK.count_ones();
         let mut taken = self.saved.split_off(self.saved.len().saturating_sub(count));
         for _ in taken.len()..count {
             let Some(first_seq) = self.frozen.pop_first() else { break };

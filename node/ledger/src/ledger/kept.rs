@@ -79,11 +79,6 @@ impl<V: Stored> Kept<V> {
         };
     }
 
-    /// Replaces each value that the next checkpoint takes.
-    pub(super) fn map_new(&mut self, change: impl Fn(&V) -> V) {
-        self.hot.values_mut().for_each(|value| *value = change(value));
-    }
-
     /// Passes the values in memory to a checkpoint. Lookups still find them. None if there are none.
     pub(super) fn freeze(&mut self) -> Option<Arc<BTreeMap<u64, V>>> {
         assert!(self.frozen.is_none(), "values of an earlier checkpoint are not written yet");

@@ -17,8 +17,8 @@ use tercet_storage::table::MarkRow;
 pub use self::indexed::IndexedEntries;
 use super::command::{CommandView, Commands, Entries, ProposalView};
 use super::days::Booking;
-use super::keys::{Keys, Stage};
-use super::store::{self, LedgerError, TAG_MARK};
+use super::keys::Keys;
+use super::store::{self, LedgerError};
 
 /// Stands in place of an entry's number if the whole command added nothing.
 pub(super) const WHOLE_COMMAND: u32 = u32::MAX;
@@ -203,7 +203,7 @@ impl Marks {
     }
 }
 
-/// Reads the marks of one journal, from memory or from where the keys are stored.
+/// Reads the marks of one journal, from memory or from the tables.
 pub(super) struct MarkReader<'a> {
     pub(super) marks: &'a Marks,
     pub(super) keys: &'a Keys,
@@ -239,37 +239,13 @@ impl MarkReader<'_> {
         if let Some(mark) = self.marks.newest(|mark| mark.log_index <= log_index) {
             return Ok(Some(mark.clone()));
         }
-        if self.keys.stage >= Stage::Tables {
-            let row = self.keys.tables.mark_by_log_index(self.journal, log_index)?;
-            return row.as_ref().map(Mark::of_row).transpose();
-        }
-        // Stored marks ascend by sequence number and by log index, so this is a binary search over the sequence numbers.
-        let oldest_in_memory = self.marks.in_memory().next().map_or(self.head_seq + 1, |mark| mark.first_seq);
-        let (mut below, mut above, mut best) = (1, oldest_in_memory, None);
-        while below < above {
-            let middle = below + (above - below) / 2;
-            let Some(mark) = self.stored(middle)?.filter(|mark| mark.last_seq() >= middle) else {
-                return Err(LedgerError::Corrupt("a mark is missing"));
-            };
-            if mark.log_index <= log_index {
-                below = mark.last_seq() + 1;
-                best = Some(mark);
-            } else {
-                above = mark.first_seq;
-            }
-        }
-        Ok(best)
+        let row = self.keys.tables.mark_by_log_index(self.journal, log_index)?;
+        row.as_ref().map(Mark::of_row).transpose()
     }
 
     fn stored(&self, seq: u64) -> Result<Option<Mark>, LedgerError> {
         let covers = |row: &MarkRow| Ok(Some(Mark::of_row(row)?).filter(|mark| mark.last_seq() >= seq));
-        let found = self.keys.tables.mark_by_seq((self.journal, seq), covers)?;
-        if found.is_some() || self.keys.stage >= Stage::Tables {
-            return Ok(found);
-        }
-        let prefix = store::journal_key(self.keys.group, TAG_MARK, self.journal, &[]);
-        let found = self.keys.index().floor(&prefix, &[prefix.as_slice(), &seq.to_be_bytes()].concat())?;
-        found.map(|(key, value)| Mark::decode(&key, &value)).transpose()
+        self.keys.tables.mark_by_seq((self.journal, seq), covers)
     }
 }
 

@@ -3,8 +3,7 @@
 //! Invariants: applying only notes names here and never reads them, so no outcome or digest depends on them; a start finds them again; the
 //! memory for keys is bounded, and so are their rows in the index.
 //!
-//! A start finds accounts in the restored state, and below level 2 keys in the runs. Tables have only the hashes of keys, so a checkpoint that writes
-//! one stores the odd keys, too, in a ring of rows.
+//! A start finds accounts in the restored state. Tables have only the hashes of keys, so a checkpoint stores the odd keys, too, in a ring of rows.
 //!
 //! ```text
 //! row: its number u64, then for each key: journal id u32, key text8

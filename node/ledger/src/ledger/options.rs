@@ -11,7 +11,6 @@ use tercet_proto::refusal::Refusal;
 
 use super::store::{self, LedgerError};
 use super::timeouts::Timeouts;
-use crate::level;
 
 const PLAIN_NAMES: u8 = 1;
 const LEVEL_TWO_ENTRIES: u8 = 2;
@@ -89,16 +88,18 @@ impl Options {
         self.unique_references.is_some() || self.settle_by_account.is_some()
     }
 
+    /// The level that has introduced the newest thing that the journal uses.
     pub(super) const fn needed_level(&self) -> u16 {
-        match (self.has_level_two_entries, self.plain_names) {
-            _ if self.timeouts.own_from.is_some() => level::OWN_TIMEOUTS,
-            _ if self.payment_rules.is_some() => level::PAYMENT_RULES,
-            _ if self.has_clauses || self.has_rules() || self.timeouts.is_used() => level::CLEARING_RULES,
-            _ if self.has_corrections => level::CORRECTIONS,
-            _ if self.has_net_requests => level::NET_LIMITS,
-            (true, _) => level::SETTLEMENT,
-            (false, true) => level::PLAIN_NAMES,
-            (false, false) => level::FIRST,
+        if self.timeouts.own_from.is_some() || self.payment_rules.is_some() {
+            5
+        } else if self.has_clauses || self.has_rules() || self.timeouts.is_used() {
+            4
+        } else if self.has_corrections || self.has_net_requests {
+            3
+        } else if self.has_level_two_entries || self.plain_names {
+            2
+        } else {
+            1
         }
     }
 

@@ -21,7 +21,7 @@
 //! W  journal id u32, log index u64                 balances of a geo journal before a proposal that is not placed (balances.rs)
 //! B  journal id u32, account, 0, currency 3        debits u128, credits u128; from level 5 on only a header (balances/log.rs)
 //! b  journal id u32, part u8, number u32           from level 5 on, the names and totals of many balances (balances/log.rs)
-//! K  run u64, its block's first journal id and key  a block of keys (runs.rs)
+//! K  run u64, its block's first journal id and key  level 1: a block of keys (legacy/runs.rs)
 //! P  journal id u32, first seq u64                 count u32, log index u64, recorded_at_us i64, chain before 32,
 //!                                                  skipped u32 count, each: command u32, entry u32;
 //!                                                  refused u32 count, each: position u32, result;
@@ -98,12 +98,6 @@ pub trait KeyIndex: Send + Sync {
     /// The index cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexFault>;
 
-    /// The greatest pair whose key begins with `prefix` and is not above `key`.
-    ///
-    /// # Errors
-    /// The index cannot be read.
-    fn floor(&self, prefix: &[u8], key: &[u8]) -> Result<Option<Pair>, IndexFault>;
-
     /// Calls `each` with every pair whose key begins with `prefix`, in key order, until it returns false.
     ///
     /// # Errors
@@ -127,7 +121,7 @@ pub trait KeyIndex: Send + Sync {
         self.scan_prefix(prefix, &mut |key, value| key < from || each(key, value))
     }
 
-    /// Where the index keeps tables. None: it keeps all keys and marks itself.
+    /// Where the index keeps tables. None: it takes no checkpoint.
     fn tables(&self) -> Option<Arc<Tables>> {
         None
     }
@@ -156,6 +150,9 @@ pub enum LedgerError {
     /// The index holds data of another version.
     #[error("checkpoint: {0} of another version")]
     Version(&'static str),
+    /// The index was written below level 3, and was not converted.
+    #[error("checkpoint: it has an older format, and is not converted")]
+    Unconverted,
     /// A mark does not match its proposal.
     #[error("the proposal does not hold the entries that its mark names")]
     MarkMismatch,

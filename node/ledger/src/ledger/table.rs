@@ -238,31 +238,6 @@ impl<V> ByteTable<V> {
         (from..self.len).map(|number| self.item(number).hash)
     }
 
-    /// The numbers of all items, in the order of their keys.
-    pub(super) fn order(&self) -> Vec<usize> {
-        let mut order: Vec<(u64, usize)> = (0..self.len()).map(|number| (0, number)).collect();
-        self.sort(&mut order, 0);
-        order.into_iter().map(|(_, number)| number).collect()
-    }
-
-    /// Sorts items whose keys share the first `shared` bytes: by the next eight, and those that share these, too, by the rest. Keys often
-    /// begin alike (a bank, a date), and comparing them whole would read that beginning again and again, all over the memory.
-    fn sort(&self, order: &mut [(u64, usize)], shared: usize) {
-        let mut longest = 0;
-        for (word, number) in order.iter_mut() {
-            let rest = self.key(*number).get(shared..).unwrap_or_default();
-            (*word, longest) = (first_word(rest), longest.max(rest.len()));
-        }
-        if longest == 0 {
-            // They differ only in the number of zeros at their end.
-            return order.sort_unstable_by_key(|(_, number)| self.key(*number).len());
-        }
-        order.sort_unstable_by_key(|(word, _)| *word);
-        for alike in order.chunk_by_mut(|one, other| one.0 == other.0).filter(|alike| alike.len() > 1) {
-            self.sort(alike, shared + size_of::<u64>());
-        }
-    }
-
     /// All items in the order of their insertion.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &V)> {
         (0..self.len).map(|number| (self.key(number), self.value(number)))
@@ -317,19 +292,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn its_order_is_that_of_the_keys(
-            keys in prop::collection::hash_set("(ICBC-2026|ICBC-20260105-000|)[\0a银]{0,10}", 0..200)
-        ) {
-            let mut table = ByteTable::default();
-            let mut keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
-            for key in &keys {
-                table.insert(hash(key), key, ());
-            }
-            keys.sort_unstable();
-            prop_assert_eq!(table.order().into_iter().map(|at| table.key(at)).collect::<Vec<_>>(), keys);
-        }
-
         #[test]
         fn behaves_like_a_map_and_takes_back_the_newest(
             rounds in prop::collection::vec((prop::collection::vec("[a-d]{1,4}", 1..60), any::<bool>()), 1..6)

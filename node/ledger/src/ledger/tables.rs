@@ -16,14 +16,14 @@ use tercet_storage::table::{
 };
 
 use super::facts::FactRows;
-use super::runs::KeyRecord;
+use super::key_record::KeyRecord;
 use super::store::{self, KeyIndex, LedgerError, TAG_TABLE};
 
 /// No journal has this id, so no key has the hash of a table's name.
 const NO_JOURNAL: u32 = u32::MAX;
 /// The most that a key takes in a table, and what a mark takes beyond its value.
-const KEY_BYTES: u64 = 48;
-const MARK_BYTES: u64 = 32;
+pub(super) const KEY_BYTES: u64 = 48;
+pub(super) const MARK_BYTES: u64 = 32;
 
 /// The key and the value of a table's row in the index.
 pub(super) fn listing(group: u32, info: &TableInfo) -> (Vec<u8>, Option<Vec<u8>>) {

@@ -7,12 +7,8 @@
 //! Invariants: turns depend on the ledger's size and the node id only, so they stay apart over restarts; a checkpoint that is due
 //! holds at least half a step of entries and at most one and a half.
 
-/// The number of entries between two checkpoints that write tables, and between those of a small ledger that write runs ...
-const STEP_MIN: u64 = 50_000;
-/// ... and of the largest: they are kept in memory until then, and applied again after a crash.
-const STEP_MAX: u64 = 400_000;
-/// In between, a step is at most this part of all entries, so that there are few runs of keys.
-const RUNS_WANTED: u64 = 64;
+/// The number of entries between two checkpoints. They are kept in memory until then, and applied again after a crash.
+const STEP: u64 = 50_000;
 
 /// A replica's share of a step, in 2^-32, by which its turn comes earlier.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -27,14 +23,12 @@ impl CheckpointTurn {
         Self((node_id as u32).wrapping_mul(0x9E37_79B9))
     }
 
-    /// Whether a checkpoint that writes a run is due in a ledger with `entries` entries, `waiting` of which are in no checkpoint yet.
+    /// Whether a checkpoint is due in a ledger with `entries` entries, `waiting` of which are in no checkpoint yet.
     pub(super) fn is_due(self, entries: u64, waiting: u64) -> bool {
-        self.has_come(step(entries), entries, waiting)
-    }
-
-    /// The same for one that writes a table. Tables are merged, so their step does not grow.
-    pub(super) fn is_table_due(self, entries: u64, waiting: u64) -> bool {
-        self.has_come(STEP_MIN, entries, waiting)
+        let shift = (STEP * u64::from(self.0)) >> u32::BITS;
+        // Both are counted from this replica's last turn. A turn soon after a checkpoint is left out.
+        let since = (entries + shift) % STEP;
+        waiting.saturating_sub(since) >= STEP / 2
     }
 
     /// Whether a checkpoint is due after so many bytes of proposals, because a start would apply them again: between three quarters of `limit`
@@ -43,22 +37,6 @@ impl CheckpointTurn {
         let earlier = (u128::from(limit / 4) * u128::from(self.0)) >> u32::BITS;
         bytes > 0 && u128::from(bytes) + earlier >= u128::from(limit)
     }
-
-    fn has_come(self, step: u64, entries: u64, waiting: u64) -> bool {
-        let shift = (step * u64::from(self.0)) >> u32::BITS;
-        // Both are counted from this replica's last turn. A turn soon after a checkpoint is left out.
-        let since = (entries + shift) % step;
-        waiting.saturating_sub(since) >= step / 2
-    }
-}
-
-/// The number of entries between two checkpoints. It doubles, so that turns fall on the same numbers for a long time.
-fn step(entries: u64) -> u64 {
-    let mut step = STEP_MIN;
-    while step * 2 <= (entries / RUNS_WANTED).min(STEP_MAX) {
-        step *= 2;
-    }
-    step
 }
 
 #[cfg(test)]
@@ -83,14 +61,8 @@ mod tests {
         let end = 2_000_000;
         let mut all: Vec<u64> = (1..=5).flat_map(|node| checkpoints(node, 0, end)).collect();
         all.sort_unstable();
-        assert!(all.len() as u64 >= 5 * (end / STEP_MIN - 1));
-        assert!(all.windows(2).all(|pair| pair[1] - pair[0] >= STEP_MIN / 8), "{all:?}");
-    }
-
-    #[test]
-    fn the_step_of_tables_does_not_grow() {
-        let (turn, entries) = (CheckpointTurn::default(), 10_000_050_000);
-        assert!(turn.is_table_due(entries, STEP_MIN) && !turn.is_due(entries, STEP_MIN));
+        assert!(all.len() as u64 >= 5 * (end / STEP - 1));
+        assert!(all.windows(2).all(|pair| pair[1] - pair[0] >= STEP / 8), "{all:?}");
     }
 
     #[test]
@@ -103,21 +75,6 @@ mod tests {
                 after.len() >= 16 && after.iter().all(|entries| usual.contains(entries)),
                 "{stopped_at}: {after:?}"
             );
-        }
-    }
-
-    #[test]
-    fn a_larger_ledger_has_larger_checkpoints_up_to_a_limit() {
-        let sizes = [0, 3_200_000, 6_399_999, 6_400_000, 12_800_000, 25_600_000, 10_000_000_000];
-        let steps = [50_000, 50_000, 50_000, 100_000, 200_000, 400_000, 400_000];
-        assert_eq!(sizes.map(step), steps);
-        for node in 1..=7 {
-            let mut last = 3_000_000;
-            for entries in checkpoints(node, last, 40_000_000) {
-                let (held, step) = (entries - last, step(entries));
-                assert!(held >= step / 2 && held <= step * 3 / 2, "node {node} at {entries}: {held}");
-                last = entries;
-            }
         }
     }
 }

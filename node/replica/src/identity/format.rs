@@ -59,6 +59,14 @@ pub enum FormatError {
          and carry them over with `tercet migrate OLD NEW` (docs/upgrades.md)"
     )]
     Old,
+    /// It is at a level at which this version does not run.
+    #[error(
+        "it is at level {0}, and this version runs at level {oldest} or higher. Nothing was changed. Either upgrade the cluster to release 0.5.0 \
+         while it serves, run `tercet level raise` there, and then upgrade to this version; or stop all nodes, and start each once with \
+         `tercet serve --migrate`, after which no release before 0.5.0 opens it (docs/upgrades.md)",
+        oldest = level::OLDEST
+    )]
+    Unmigrated(i64),
     /// A newer version wrote a part of it.
     #[error(
         "it has a newer format than this version knows ({0}); keep it as it is, and use the newer version that wrote it"
@@ -128,6 +136,16 @@ pub fn check_for_start(dir: &Path) -> Result<(), IdentityError> {
         Some((_, folder)) => Err(FormatError::Unfinished(folder.to_path_buf()).of_dir(dir)),
         None => check(dir),
     }
+}
+
+/// Checks that a node may start from a directory without migrating it. Tools read such a directory as it is.
+///
+/// # Errors
+/// [`FormatError::Unmigrated`].
+pub fn check_migrated(dir: &Path) -> Result<(), IdentityError> {
+    let text = std::fs::read_to_string(dir.join("TOPOLOGY")).unwrap_or_default();
+    let old = number_in(&text, "level").filter(|found| *found < level::OLDEST.into());
+    old.map_or(Ok(()), |level| Err(FormatError::Unmigrated(level).of_dir(dir)))
 }
 
 /// Checks the formats of a directory's files. The index is checked when it is opened.

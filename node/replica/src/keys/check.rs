@@ -13,7 +13,7 @@ use tercet_storage::index::{Index, IndexError, TableOptions};
 use tercet_storage::table::{Table, TableError, TableInfo, path_of};
 
 use super::SledKeys;
-use crate::ledger::listed_tables;
+use crate::ledger::{listed_tables, needs_conversion};
 
 /// What [`check_tables`] has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,16 +66,15 @@ pub fn check_tables(data_dir: &Path, key: Option<&Key>, scratch: &Path) -> io::R
 /// They cannot be copied or opened.
 pub fn copy_index(data_dir: &Path, key: Option<&Key>, scratch: &Path) -> io::Result<Arc<Index>> {
     for part in ["index", tercet_storage::table::DIR] {
-        if data_dir.join(part).try_exists()? {
-            copy_dir(&data_dir.join(part), &scratch.join(part))?;
-        }
+        copy_part(data_dir, part, scratch)?;
     }
     let index = Index::open_keyed(&scratch.join("index"), key).map_err(io::Error::other)?;
-    index.attach(cipher::folder(DirFolder::new(scratch), key), TableOptions::default()).allow_writing();
+    index.attach(cipher::folder(DirFolder::new(scratch), key), TableOptions::default());
     Ok(Arc::new(index))
 }
 
-/// Opens a copy of a data directory's index in `scratch`, and reads every row. The directory's tables are attached for reading.
+/// Opens a copy of a data directory's index in `scratch`, and reads every row. The directory's tables are attached for reading, or a
+/// copy of them if one of the `groups` needs a conversion.
 /// `None`: the index is missing or damaged, or does not belong to the log with the id `store`.
 ///
 /// # Errors
@@ -84,6 +83,7 @@ pub fn read_index(
     data_dir: &Path,
     key: Option<&Key>,
     store: StoreId,
+    groups: u32,
     scratch: &Path,
 ) -> io::Result<Option<Arc<Index>>> {
     let original = data_dir.join("index");
@@ -96,8 +96,14 @@ pub fn read_index(
         .and_then(|index| index.scan_prefix(&[], &mut |_, _| true).map(|()| index));
     match scanned {
         Ok(index) if index.moved_aside().is_none() => {
-            index.attach(cipher::folder(DirFolder::new(data_dir), key), TableOptions::default());
-            Ok(Some(Arc::new(index)))
+            let keys = SledKeys(Arc::new(index));
+            let is_old = (0..groups).any(|group| needs_conversion(group, &keys).unwrap_or(true));
+            if is_old {
+                copy_part(data_dir, tercet_storage::table::DIR, scratch)?;
+            }
+            let folder = DirFolder::new(if is_old { scratch } else { data_dir });
+            keys.0.attach(cipher::folder(folder, key), TableOptions::default());
+            Ok(Some(keys.0))
         }
         Ok(_) | Err(IndexError::Damaged { .. }) => Ok(None),
         Err(error) => Err(io::Error::other(error)),
@@ -124,6 +130,14 @@ fn all_listed(index: &Arc<Index>) -> Result<Vec<(u32, TableInfo)>, Box<dyn std::
         from = group.checked_add(1);
     }
     Ok(listed)
+}
+
+fn copy_part(data_dir: &Path, part: &str, scratch: &Path) -> io::Result<()> {
+    if data_dir.join(part).try_exists()? {
+        copy_dir(&data_dir.join(part), &scratch.join(part))
+    } else {
+        Ok(())
+    }
 }
 
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Looks after the tables of some ledgers, one bounded step at a time: loads their filters, merges them, and converts what the index still holds.
+//! Looks after the tables of some ledgers, one bounded step at a time: loads their filters, and merges them.
 //!
 //! Invariants: a merge's result is listed by the commit that drops its inputs, and those are deleted only after the ledger has switched; a step that
 //! fails leaves the ledger and the index as they were; a long merge holds up no shorter one, so small tables do not pile up.
@@ -13,7 +13,7 @@ use tercet_storage::table::{
 };
 
 use super::filters::{Change, bytes_of, costly_pair, next_change};
-use crate::ledger::{Ledger, LedgerError, NewTable};
+use crate::ledger::{Ledger, NewTable};
 
 /// So many merges are open at most. Each has files open.
 const MERGES_MAX: usize = 3;
@@ -59,9 +59,6 @@ pub enum TendError {
     /// The index takes no commit.
     #[error(transparent)]
     Index(#[from] IndexError),
-    /// What is to be converted cannot be read or written.
-    #[error(transparent)]
-    Ledger(#[from] LedgerError),
 }
 
 /// What a step may take.
@@ -71,7 +68,6 @@ pub(crate) struct Allowance {
     pub(crate) room: u64,
     /// The size of the largest filter that may be loaded.
     pub(crate) filter_bytes: u64,
-    pub(crate) may_convert: bool,
 }
 
 /// What a step has done.
@@ -80,11 +76,6 @@ pub(crate) enum Did {
     Nothing,
     /// A part of a merge, or of a filter.
     Tended,
-    /// A part of a conversion.
-    Converted,
-    /// The end of the conversion of this group's keys and marks, and of that of its facts.
-    ConvertedAll(u32),
-    ConvertedFacts(u32),
 }
 
 struct Loading {
@@ -113,7 +104,6 @@ struct Seen<'o, O> {
     table: Table,
     /// How many words of its filter are loaded.
     words: usize,
-    is_listed: bool,
 }
 
 /// See the module's description.
@@ -134,8 +124,7 @@ impl Tender {
     /// Does the most urgent thing for these ledgers. It blocks.
     pub(crate) fn step<O: Owner>(&mut self, owners: &[&O], allowed: Allowance) -> Result<Did, TendError> {
         let is_whole = |owner: &&O| owner.while_open(|| owner.read().tables().lost().is_none()) == Some(true);
-        let whole: Vec<&O> = owners.iter().copied().filter(is_whole).collect();
-        let seen: Vec<Seen<'_, O>> = whole.iter().copied().flat_map(look).collect();
+        let seen: Vec<Seen<'_, O>> = owners.iter().copied().filter(is_whole).flat_map(look).collect();
         let owner_of = |group, id| {
             seen.iter().find(|one| one.group == group && one.table.info().id == id).map(|one| one.owner)
         };
@@ -150,9 +139,6 @@ impl Tender {
         if self.change_filters(&seen, allowed) {
             return Ok(Did::Tended);
         }
-        if let Some(&owner) = whole.iter().find(|owner| owner.read().portion_commit().is_some()) {
-            return work_on(owner, || commit_portion(owner));
-        }
         if let Some((owner, group, inputs)) = self.next_merge(&seen, allowed) {
             return work_on(owner, || self.begin_merge(group, &inputs));
         }
@@ -161,16 +147,7 @@ impl Tender {
         {
             return work_on(owner, || self.merge(owner, merging));
         }
-        let mut portions = whole.iter().filter_map(|&owner| Some((owner, owner.read().next_portion()?)));
-        let Some((owner, portion)) = portions.next().filter(|_| allowed.may_convert && allowed.room > 0)
-        else {
-            return Ok(Did::Nothing);
-        };
-        work_on(owner, || {
-            let converted = portion.write()?;
-            owner.write().use_portion(converted);
-            Ok(Did::Converted)
-        })
+        Ok(Did::Nothing)
     }
 
     /// Begins to load a filter, or drops one to make room. False: the right ones are loaded.
@@ -220,7 +197,7 @@ impl Tender {
         let is_free = |one: &&Seen<'o, O>| {
             let info = one.table.info();
             let is_taken = self.merges.iter().any(|merging| merging.inputs.contains(info));
-            one.is_listed && !is_taken && !self.unmergeable.contains(&info.id)
+            !is_taken && !self.unmergeable.contains(&info.id)
         };
         let of_group = |tables: &[Seen<'o, O>]| {
             let free: Vec<_> = tables.iter().filter(is_free).collect();
@@ -280,8 +257,7 @@ fn look<O: Owner>(owner: &O) -> Vec<Seen<'_, O>> {
         // A filter that is dropped must give its memory back at once, however long a merge keeps the table.
         let mut table = table.clone();
         let words = table.set_filter(None).map_or(0, |filter| filter.words());
-        let is_listed = ledger.unlisted_table() != Some(table.info().id);
-        Seen { owner, group: ledger.group(), table, words, is_listed }
+        Seen { owner, group: ledger.group(), table, words }
     };
     ledger.tables().list().iter().map(see).collect()
 }
@@ -293,16 +269,4 @@ fn work_on(owner: &impl Owner, step: impl FnOnce() -> Result<Did, TendError>) ->
         owner.read().tables().report(error);
     }
     done
-}
-
-fn commit_portion(owner: &impl Owner) -> Result<Did, TendError> {
-    let writes = owner.read().portion_commit().cloned().unwrap_or_default();
-    owner.index().commit(writes)?;
-    let mut ledger = owner.write();
-    ledger.finish_portion();
-    Ok(match (ledger.is_converted(), ledger.has_facts_in_tables()) {
-        (false, _) => Did::Converted,
-        (true, false) => Did::ConvertedAll(ledger.group()),
-        (true, true) => Did::ConvertedFacts(ledger.group()),
-    })
 }

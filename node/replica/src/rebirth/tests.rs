@@ -79,8 +79,8 @@ fn all_nodes_get_the_same_log_and_belong_to_the_new_cluster() {
 }
 
 #[test]
-fn the_new_cluster_has_the_level_of_the_original_and_at_least_level_2() {
-    for (had, has) in [(1, 2), (2, 2), (3, 3)] {
+fn the_log_keeps_the_level_of_the_original_and_the_directory_needs_no_migration() {
+    for (had, has) in [(1, 2), (2, 2), (3, 3), (6, 6)] {
         let above = tempfile::tempdir().unwrap();
         let dir = above.path().join("a1");
         let form =
@@ -94,7 +94,9 @@ fn the_new_cluster_has_the_level_of_the_original_and_at_least_level_2() {
         let index = Arc::new(Index::open(&dir.join("index")).unwrap());
         index.attach(Arc::new(DirFolder::new(&dir)), TableOptions::default());
         let zero = Ledger::restore(0, Arc::new(SledKeys(index))).unwrap();
-        assert_eq!((zero.cluster().unwrap().level, zero.has_facts_in_tables()), (has, has == 3));
+        assert_eq!(zero.cluster().unwrap().level, has, "every release appends the same records");
+        let stated = format!("level = {}\n", has.max(5));
+        assert!(std::fs::read_to_string(dir.join("TOPOLOGY")).unwrap().contains(&stated));
     }
 }
 

@@ -29,7 +29,6 @@ use self::job::{Failure, Pace};
 pub use self::policy::log_bound_segments;
 use self::policy::{Space, is_cut_due};
 use super::Replica;
-use crate::level;
 use crate::raft::codec::{CUTS, is_cut};
 use crate::raft::group::Group;
 use crate::raft::runtime::{self, run_blocking};
@@ -64,9 +63,8 @@ impl Replica {
     /// Ends the current unit of a group that this node leads, unless the last applied record is a cut. Returns the cut's index.
     ///
     /// # Errors
-    /// LEVEL_REFUSED; NO_LEADER; OUTCOME_UNKNOWN.
+    /// NO_LEADER; OUTCOME_UNKNOWN.
     pub async fn cut(&self, group: u32) -> Result<u64, Refusal> {
-        self.ensure_level(level::SETTLEMENT, "group")?;
         let running = self.group(group)?;
         let applied = *running.state().applied().borrow();
         // A record that is offloaded ends its unit, and reading it might wait for a store.
@@ -86,7 +84,7 @@ impl Replica {
 
     /// The archive, once this node may write into it.
     pub(crate) fn claimed_archive(&self) -> Result<Option<Arc<Archive>>, ArchiveError> {
-        let archive = self.log().archive().filter(|_| self.archives());
+        let archive = self.log().archive().filter(|_| self.topology.is_stored());
         let Some((archive, cluster)) = archive.zip(self.topology.cluster()) else { return Ok(None) };
         crate::blocking::wait_for(|| archive.claim(Cluster::named(&cluster.id)))?;
         Ok(Some(archive.clone()))
@@ -262,7 +260,7 @@ async fn write(replica: &Replica, archive: &Arc<Archive>, unit: &Complete) -> Re
 pub(super) async fn compress(replica: Arc<Replica>) {
     loop {
         sleep(RETRY_INTERVAL).await;
-        let Some(archive) = replica.log().archive().filter(|_| replica.archives()) else { continue };
+        let Some(archive) = replica.log().archive() else { continue };
         while let Some(unit) = archive.next_uncompressed().filter(|unit| replica.group(unit.group).is_ok()) {
             let pace = if replica.space(archive).is_short() { Pace::Full } else { Pace::Idle };
             let within = archive.clone();

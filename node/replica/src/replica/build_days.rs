@@ -17,7 +17,6 @@ use super::cursor::{Cursor, chain_hash, internal};
 use super::days::{Calendar, Dates, Days, Due};
 use super::pace;
 use crate::ledger::{DayBuilder, DaySummary};
-use crate::level;
 use crate::raft::group::Group;
 use crate::raft::runtime::run_blocking;
 
@@ -61,13 +60,9 @@ pub(super) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Lets a group do what comes with level 2, and has its new seals compared.
+/// Has a group's new seals compared.
 fn look_after(replica: &Replica, group: &Group, seals_seen: &mut u64) {
-    let has_level = replica.topology.level() >= level::SETTLEMENT;
     let ledger = group.state().ledger();
-    if has_level {
-        ledger.keep_fates();
-    }
     if std::mem::replace(seals_seen, ledger.seals_applied()) != *seals_seen {
         let sealed = ledger
             .journals(None)

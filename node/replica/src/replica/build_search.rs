@@ -14,7 +14,6 @@ use super::background::Background;
 use super::days::Dates;
 use super::search::{Builder, CHUNK_ENTRIES, Entries, Progress};
 use super::{Replica, pace};
-use crate::level;
 
 /// The pause when all indexes are up to date.
 const IDLE_PAUSE: Duration = Duration::from_millis(200);
@@ -81,7 +80,7 @@ impl Work {
     fn begin_round(&mut self) {
         self.has_worked = false;
         let mut wanted = self.replica.search.wanted();
-        if self.replica.topology.kept_level() < level::SEARCH_INDEX {
+        if !self.replica.topology.is_stored() {
             return;
         }
         self.find_stored();

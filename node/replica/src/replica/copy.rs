@@ -205,7 +205,7 @@ async fn fetch_all(replica: &Arc<Replica>, group: u32, wanted: Wanted) -> Option
         Ok(manifest) if until_archiving(&attempt).await => {
             return Some(Arrived { attempt, manifest, wanted });
         }
-        Ok(_) => "group 0 has not reached the cluster's level".to_owned(),
+        Ok(_) => "group 0 has not told which cluster this is".to_owned(),
         Err(why @ GivenUp::Interrupted(_)) => {
             attempt.discard();
             why.to_string()
@@ -224,14 +224,15 @@ fn give_up(attempt: &Attempt, why: &str) {
 /// Waits until the node may keep units. A copy of group 0 brings that right with it, and the other groups wait for group 0.
 async fn until_archiving(attempt: &Attempt) -> bool {
     let (replica, mut since) = (&attempt.replica, Instant::now());
-    while attempt.group != 0 && !replica.archives() {
+    while attempt.group != 0 && !replica.topology.is_stored() {
         let is_unled = replica.group(0).is_ok_and(|zero| zero.leader().is_none());
         if replica.copy_progress(0).is_some_and(|zero| zero.stage != Stage::Asking) {
             since = Instant::now();
         } else if since.elapsed() >= if is_unled { UNLED_TIMEOUT } else { STALL_TIMEOUT } {
             return false;
         }
-        attempt.show(|progress| progress.waits_for = "group 0, which holds the cluster's level".to_owned());
+        attempt
+            .show(|progress| progress.waits_for = "group 0, which holds the cluster's topology".to_owned());
         sleep(RETRY_INTERVAL).await;
     }
     true
@@ -283,7 +284,7 @@ pub(super) async fn install(arrived: Box<Arrived>) {
     }
 }
 
-/// Checks that a copy is still of use, and lets the directory state the level that its files need.
+/// Checks that a copy is still of use, and lets the directory state the cluster that its files belong to.
 fn prepare(
     attempt: &Attempt,
     manifest: &Manifest,
@@ -296,7 +297,7 @@ fn prepare(
         return Err("it has caught up meanwhile".into());
     }
     install::fit(replica.log(), manifest, applied.max(wanted.applied)).map_err(|why| why.to_string())?;
-    if !replica.archives() {
+    if !replica.topology.is_stored() {
         let cluster = Agreed::decode(&offer.topology).ok().and_then(|topology| {
             let (id, level) = (offer.cluster_id.as_ref().try_into().ok()?, offer.level.try_into().ok()?);
             Some(Cluster {
@@ -310,7 +311,7 @@ fn prepare(
         let cluster = cluster.ok_or("the offer has no topology")?;
         wait_for(|| replica.topology.keep_copied(&cluster)).map_err(|error| error.to_string())?;
     }
-    replica.archives().then_some(()).ok_or_else(|| "the offered state is below level 2".into())
+    Ok(())
 }
 
 /// Writes `READY` and works it off. It returns only when that file is gone.

@@ -93,8 +93,7 @@ impl Replica {
 #[doc(hidden)]
 #[must_use]
 pub fn answer(replica: &Replica) -> v1::PeerProbeResponse {
-    let has_index = replica.topology.level() >= crate::level::SEARCH_INDEX;
-    let searched_journals = if has_index { replica.search.some_searched_here() } else { Vec::new() };
+    let searched_journals = replica.search.some_searched_here();
     let busy = replica.groups.running().iter().any(|group| group.state().is_busy());
     let known = replica.probes.lock();
     let lines = known.iter().map(|(node, known)| v1::PeerLine { node: *node, late: known.window.late() });
@@ -170,11 +169,10 @@ async fn watch(replica: &Replica, peers: &Transport, node: u64) {
     }
 }
 
-/// Whether this node and `node` vote in one group, at a level that has probes.
+/// Whether this node and `node` vote in one group.
 fn is_wanted(replica: &Replica, node: u64) -> bool {
-    replica.topology.level() >= crate::level::PROBES
-        && replica.groups.running().iter().any(|group| {
-            let gate = group.gate();
-            gate.is_voter(node) && gate.is_voter(replica.id())
-        })
+    replica.groups.running().iter().any(|group| {
+        let gate = group.gate();
+        gate.is_voter(node) && gate.is_voter(replica.id())
+    })
 }

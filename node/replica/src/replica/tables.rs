@@ -1,18 +1,15 @@
-//! Looks after the tables of the running groups: has them written from level 2 on, loads their filters, merges, converts and scrubs them.
+//! Looks after the tables of the running groups: loads their filters, merges and scrubs them.
 //!
-//! Invariants: merges and conversions take no space that appends need; a failure here stops nothing, and is tried again.
+//! Invariants: merges take no space that appends need; a failure here stops nothing, and is tried again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_storage::index::Tables;
 use tercet_storage::table::{Check, Table, TableId, TableInfo};
-use tokio::time::Instant;
 
 use super::Replica;
 use super::background::Background;
 use crate::keys::{Allowance, Did, TendError, Tender, filter_bytes_of, lost_tables};
-use crate::level;
 use crate::raft::group::Group;
 
 /// The pause when there is nothing to do, between two steps, and after a failure.
@@ -38,10 +35,6 @@ pub struct TableStatus {
     pub filter_bytes: u64,
     /// How much of them is in memory.
     pub loaded_filter_bytes: u64,
-    /// Whether keys, marks or facts are being moved from the index into tables.
-    pub is_converting: bool,
-    /// The keys that are in the index.
-    pub unconverted_keys: u64,
     /// Why the group's index counts as lost.
     pub lost: Option<String>,
 }
@@ -64,8 +57,6 @@ impl Replica {
             bytes: sum(TableInfo::bytes),
             filter_bytes: sum(TableInfo::filter_bytes),
             loaded_filter_bytes: tables.iter().filter_map(loaded).sum(),
-            is_converting: ledger.is_converting(),
-            unconverted_keys: ledger.unconverted_keys(),
             lost,
         }
     }
@@ -82,7 +73,7 @@ impl Replica {
         self.params.index.tables().map_or(0, |files| files.options().filter_bytes)
     }
 
-    /// The space for merges and conversions: half of what appends leave, because they go on meanwhile.
+    /// The space for merges: half of what appends leave, because they go on meanwhile.
     fn room_for_tables(&self) -> u64 {
         if self.room().state().tight.is_some() {
             return 0;
@@ -92,56 +83,21 @@ impl Replica {
     }
 }
 
-/// Lets checkpoints write what a directory may hold whose file `TOPOLOGY` states this level.
-pub(super) fn allow(files: &Tables, kept_level: u16) {
-    if kept_level >= level::BALANCE_LOGS {
-        files.allow_balance_logs();
-    }
-    if kept_level >= level::HOLD_DETAILS {
-        files.allow_details();
-    }
-    // First, so that a new group has nothing to convert.
-    if kept_level >= level::FACTS_IN_TABLES {
-        files.allow_facts();
-    }
-    if kept_level >= level::SETTLEMENT {
-        files.allow_writing();
-    }
-}
-
 /// Looks after the tables until the future is dropped.
 pub(super) async fn run(replica: Arc<Replica>) {
     let Some(files) = replica.params.index.tables() else { return };
-    while !replica.archives() {
-        tokio::time::sleep(IDLE).await;
-    }
-    let (work, mut is_failing) = (Background::new((Tender::new(files.clone()), replica.clone())), false);
+    let (work, mut is_failing) = (Background::new((Tender::new(files), replica.clone())), false);
     loop {
-        allow(&files, replica.topology.kept_level());
-        // A group that applies nothing would not begin its conversion, nor repeat a checkpoint that has failed.
+        // A group that applies nothing would not repeat a checkpoint that has failed.
         replica.groups.running().iter().for_each(|group| group.checkpoint_if_due());
-        let began = Instant::now();
         let did = work.step(|(tender, replica)| tend(tender, replica)).await;
         let was_failing = std::mem::replace(&mut is_failing, did.is_err());
         let pause = match did {
             Ok(Did::Nothing) => IDLE,
             Ok(Did::Tended) => PAUSE,
-            // Nothing waits for a conversion, so it leaves the index to others for half of the time.
-            Ok(Did::Converted) => began.elapsed().max(PAUSE),
-            Ok(Did::ConvertedAll(group)) => {
-                let what = format!("node {}: all stored keys of group {group} are in tables", replica.name);
-                replica.event(group, "tables_converted", what);
-                PAUSE
-            }
-            Ok(Did::ConvertedFacts(group)) => {
-                let what = "ended holds, reversals, closed sessions and seals";
-                let what = format!("node {}: all stored {what} of group {group} are in tables", replica.name);
-                replica.event(group, "facts_converted", what);
-                PAUSE
-            }
             Err(error) => {
                 if !was_failing {
-                    tracing::warn!(%error, "tables are not merged or converted: it is tried again");
+                    tracing::warn!(%error, "tables are not merged: it is tried again");
                 }
                 RETRY
             }
@@ -153,10 +109,7 @@ pub(super) async fn run(replica: Arc<Replica>) {
 fn tend(tender: &mut Tender, replica: &Replica) -> Result<Did, TendError> {
     let running = replica.groups.running();
     let states: Vec<_> = running.iter().map(|group| group.state()).collect();
-    tender.step(
-        &states,
-        Allowance { room: replica.room_for_tables(), filter_bytes: u64::MAX, may_convert: true },
-    )
+    tender.step(&states, Allowance { room: replica.room_for_tables(), filter_bytes: u64::MAX })
 }
 
 /// What one step of a [`Scrubber`] has done.

@@ -34,7 +34,7 @@ pub async fn histories(replica: &Replica) -> Result<Vec<v1::AbandonedHistory>, R
         NoReadPoint::NotLeader(_) => Refusal::new(Reason::NoLeader, "", "leadership has just moved"),
         NoReadPoint::Refused(refusal) => refusal,
     })?;
-    replica.ensure_level(level::RECORDED_ENDS, "")?;
+    replica.ensure_level(level::OLDEST, "")?;
     Ok(zero.state().ledger().abandoned().cloned().collect())
 }
 

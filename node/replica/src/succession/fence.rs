@@ -273,6 +273,10 @@ pub async fn open(node: Arc<Replica>) {
                 // This shows only now, after the log has been applied again.
                 return node.fail(later_log(&node.name, number));
             }
+            // Before the opening, which tracks the abandoned history only at a level that can.
+            if group.id() == 0 {
+                node.keep_level(&group).await;
+            }
             if group.is_opened() {
                 close(&node, &group).await;
                 continue;
@@ -281,9 +285,6 @@ pub async fn open(node: Arc<Replica>) {
                 break;
             }
             let Some(record) = node.epochs.state().record else { break };
-            if group.id() == 0 {
-                repeat_raise(&node, &group, &record).await;
-            }
             let number = record.epoch().number;
             propose(&group, &Command::OpenEpoch(Box::new(record))).await;
             if group.is_opened() {
@@ -340,22 +341,6 @@ async fn adopt_journals(node: &Replica, zero: &Group) -> bool {
         }
     }
     true
-}
-
-/// Raises the level again if the takeover has lost the raise, and has kept records of another group that need it.
-async fn repeat_raise(node: &Replica, zero: &Group, record: &Record) {
-    let needed = node.groups.running().iter().map(|group| group.state().ledger().needed_level()).max();
-    let present = zero.state().ledger().cluster().map(|cluster| cluster.level);
-    if let Some(level) = needed.filter(|needed| present.is_some_and(|present| present < *needed)) {
-        // Every member spoke that level when it was raised, whatever is left of the registry.
-        let outside = node.topology.nodes.iter().map(|other| other.id).collect();
-        propose(zero, &Command::RaiseLevel { level, outside }).await;
-        let what = format!(
-            "the takeover of epoch {} has lost the raise to level {level}, and repeats it",
-            record.number()
-        );
-        node.event(0, "level", what);
-    }
 }
 
 /// Proposes a command. Its outcome is visible in the log.

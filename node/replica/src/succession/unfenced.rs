@@ -112,8 +112,8 @@ pub(super) async fn send_record(node: &Replica) -> Answers {
         if Mutant::FencedByGreeting.is_planted() {
             return Some((id, timeout(limit, peers.greet(id, request)).await.ok()?.ok()?));
         }
-        // The node may be of a version that does not speak the level to which this epoch was raised.
-        request.header.iter_mut().for_each(|header| header.protocol_version = level::FIRST.into());
+        // A node that was given up must be fenced whichever version it runs, and every version speaks this level.
+        request.header.iter_mut().for_each(|header| header.protocol_version = level::legacy::FORMED.into());
         Some((id, timeout(limit, peers.fence(id, request)).await.ok()?.ok()?))
     });
     join_all(sent).await.into_iter().flatten().collect()

@@ -12,11 +12,10 @@ use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tokio::time::sleep;
 
+use crate::access::Table;
 use crate::access::unmatched::{self, Inventory, KnownJournal, Unmatched};
-use crate::access::{Role, Table};
 use crate::keys::SledKeys;
 use crate::ledger::{AccessText, Command, CommandView, Ledger, ProposalView};
-use crate::level;
 use crate::node::Node;
 use crate::raft::runtime::run_blocking;
 use crate::safety;
@@ -226,24 +225,13 @@ async fn check_names(node: &Node, toml: String, table: Table) -> Result<Vec<Stri
 /// Replaces the table; runs on the leader of group 0.
 ///
 /// # Errors
-/// ACCESS_REFUSED with what is wrong, LEVEL_REFUSED, NO_LEADER, OUTCOME_UNKNOWN.
+/// ACCESS_REFUSED with what is wrong, NO_LEADER, OUTCOME_UNKNOWN.
 pub async fn set(node: &Node, request: v1::SetAccessRequest) -> Result<v1::AccessTable, Refusal> {
     let v1::SetAccessRequest { toml, follows } = request;
     let zero = node.group_zero()?;
     let refused = |why| Refusal::new(Reason::AccessRefused, "toml", why);
     let table = Table::parse(&toml).map_err(refused)?;
     ensure_replaceable(&table, &zero.members().voters).map_err(refused)?;
-    // A node of a lower level could not read the table, and would let nobody in.
-    for (role, name, level) in
-        [(Role::Backup, "backup", level::SETTLEMENT), (Role::Deliverer, "deliverer", level::CLEARING_RULES)]
-    {
-        if table.names(role) {
-            node.ensure_level(level, "toml").map_err(|refusal| Refusal {
-                message: format!("it names the role {name}: {}", refusal.message),
-                ..refusal
-            })?;
-        }
-    }
     let warnings = check_names(node, toml.clone(), table.clone()).await?;
     if !toml.ends_with(&crate::access::forcing_line(follows)) {
         safety::ensure_deniable(node, &table).await?;

@@ -2,7 +2,7 @@
 //!
 //! The leader of group 0 records in the log which nodes are encrypted. Each node compares that with its own directory.
 //!
-//! Invariants: nothing is recorded below level 5; only a node's registered directory changes its record; a plain directory clears the
+//! Invariants: only a node's registered directory changes its record; a plain directory clears the
 //! record only with `serve --unencrypted`; the alarm stops no node, because a recovery may need it.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,6 @@ use tercet_proto::v1;
 use super::{HELLO_TIMEOUT, REGISTRY_PAUSE, greeting_limit};
 use crate::identity::processes::Process;
 use crate::ledger::Command;
-use crate::level::ENCRYPTED_NODES;
 use crate::node::{EncryptionRecord, Node};
 use crate::raft::group::Group;
 
@@ -86,16 +85,14 @@ pub(super) async fn keep_records(node: Arc<Node>) {
     }
 }
 
-/// The members in contact that run on their registered directories. Empty below the level.
+/// The members in contact that run on their registered directories.
 fn registered_processes(node: &Node, zero: &Group) -> BTreeMap<u64, Process> {
     let others =
         zero.in_contact().into_iter().filter_map(|id| Some((id, node.identity.processes().taken(id)?)));
     let mut processes: BTreeMap<u64, Process> = others.collect();
     processes.insert(node.id(), node.identity.process());
     let ledger = zero.state().ledger();
-    let has_level = ledger.cluster().is_some_and(|cluster| cluster.level >= ENCRYPTED_NODES);
-    processes
-        .retain(|id, process| has_level && ledger.registered_incarnation(*id) == Some(process.incarnation));
+    processes.retain(|id, process| ledger.registered_incarnation(*id) == Some(process.incarnation));
     processes
 }
 

@@ -1,10 +1,9 @@
-//! Raises the cluster's level once every node has been replaced by a newer version, and that of a new cluster at once ([`crate::level`]).
+//! Raises the cluster's level once every node has been replaced by a newer version ([`crate::level`]).
 //!
-//! Invariants: only the node that has formed a cluster raises it unasked, and only right then; a node that learns of a level which it does not support stops, whether it has applied that level or only heard of it.
+//! Invariant: a node that learns of a level which it does not support stops, whether it has applied that level or only heard of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -13,16 +12,7 @@ use tercet_proto::v1;
 use super::{all_processes, alone};
 use crate::ledger::{Command, Outcome, PreparedCommand};
 use crate::node::Node;
-use crate::raft::group::Group;
 use crate::raft::proposer::Proposed;
-use crate::requests::forward::forwarded;
-
-/// For how long after its forming a cluster is new. Later its operators may rely on its level.
-const NEW_FOR: Duration = Duration::from_secs(60);
-const NEW_POLL: Duration = Duration::from_millis(50);
-/// How long an answer is held back for a new cluster's raise. It is shorter than the time that clients give one attempt by default.
-const RAISE_WAIT: Duration = Duration::from_secs(3);
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Stops this node if the cluster's level is too high for it. This happens when an old version starts on a directory that was
 /// offline while the cluster was raised: it would not understand its log.
@@ -65,83 +55,10 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
     }
 }
 
-/// Raises the cluster that this node is forming with `cluster_id`, once every voter is registered: to `form_level`, or to what all of
-/// them speak. Does nothing if another id is chosen. If this node stops first, `tercet status` advises the command.
-pub(super) async fn raise_new(node: Arc<Node>, cluster_id: [u8; 16], form_level: u16) {
-    let began = Instant::now();
-    while began.elapsed() < NEW_FOR {
-        tokio::time::sleep(NEW_POLL).await;
-        let Ok(zero) = node.group_zero() else { continue };
-        let spoken: Option<Vec<u16>> = {
-            let ledger = zero.state().ledger();
-            match ledger.cluster_id() {
-                None => continue,
-                Some(chosen) if chosen != cluster_id => return,
-                Some(_) => {
-                    node.topology.voters().map(|voter| Some(ledger.registered(voter.id)?.level)).collect()
-                }
-            }
-        };
-        let Some(level) = spoken.map(|spoken| spoken.into_iter().fold(form_level, u16::min)) else {
-            continue;
-        };
-        if level <= crate::level::FIRST {
-            return;
-        }
-        if raise_at_leader(&node, &zero, level.into()).await.is_some() {
-            return node.event(0, "level", format!("the new cluster is at level {level}"));
-        }
-    }
-}
-
-/// Ends the time in which this node tells callers to wait for [`raise_new`]. Only the node that forms the cluster knows of that, so each node
-/// judges by what it sees.
-pub(super) async fn expect_raise(node: Arc<Node>, form_level: u16) {
-    let mut formed_at = None;
-    while node.expects_raise() && node.identity.level() < u32::from(form_level) {
-        if let Ok(zero) = node.group_zero() {
-            let ledger = zero.state().ledger();
-            let is_old = |id| ledger.registered(id).is_some_and(|known| known.level <= crate::level::FIRST);
-            formed_at = formed_at.or_else(|| ledger.cluster_id().map(|_| Instant::now()));
-            if node.topology.voters().any(|voter| is_old(voter.id))
-                || formed_at.is_some_and(|at| at.elapsed() > NEW_FOR)
-            {
-                break;
-            }
-        }
-        tokio::time::sleep(NEW_POLL).await;
-    }
-    node.stop_expecting_raise();
-}
-
-/// Waits until a new cluster has raised itself, but for [`RAISE_WAIT`] at most: a voter that stops right after the forming delays the raise.
-/// A node that joins has an empty log, too, but its cluster is not new.
-pub(crate) async fn wait_for_first_raise(node: &Node) {
-    if node.joins {
-        return;
-    }
-    let is_pending = || node.expects_raise() && node.identity.level() <= u32::from(crate::level::FIRST);
-    let began = Instant::now();
-    while is_pending() && began.elapsed() < RAISE_WAIT {
-        tokio::time::sleep(NEW_POLL).await;
-    }
-}
-
-/// Leadership often moves right after the forming, to a preferred zone. None: the level may not be raised yet.
-async fn raise_at_leader(node: &Node, zero: &Group, level: u32) -> Option<()> {
-    if zero.is_leader() {
-        return raise(node, level).await.ok().map(drop);
-    }
-    let mut leader = node.peers.admin(zero.leader()?).ok()?;
-    let raised = leader.raise_level(forwarded(&node.peers, v1::RaiseLevelRequest { level }, 0));
-    tokio::time::timeout(FORWARD_TIMEOUT, raised).await.ok()?.ok().map(drop)
-}
-
 /// The registry learns of a start some moments after the node takes part. Until then it shows the level of the process before, and a node
 /// that has gone back to the old version would be stopped by the raise.
 ///
-/// A process that does not take part yet is asked for its level instead. An encrypted node takes part only after the raise, so waiting
-/// for its registration would never end.
+/// A process that does not take part yet is asked for its level instead.
 ///
 /// Returns the nodes that were not checked, because they are no members.
 async fn ensure_levels_known(node: &Node, level: u16) -> Result<Vec<u64>, Refusal> {
@@ -205,5 +122,5 @@ fn highest(node: &Node, outside: &[u64]) -> Result<u16, Refusal> {
     let ledger = zero.state().ledger();
     let members = node.topology.nodes.iter().filter(|entry| !outside.contains(&entry.id));
     let spoken = members.filter_map(|entry| ledger.registered(entry.id)).map(|known| known.level);
-    Ok(spoken.min().unwrap_or(crate::level::FIRST))
+    Ok(spoken.min().unwrap_or(crate::level::OLDEST))
 }

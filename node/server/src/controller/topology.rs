@@ -1,7 +1,6 @@
 //! Follows the cluster's topology and changes it: takes it from group 0, passes it to the groups, and replaces it for operators.
 //!
-//! Invariants: a node that cannot work with the cluster's topology stops; only the leader of group 0 changes the topology;
-//! at level 1 it proposes only changes that every version of that level accepts.
+//! Invariants: a node that cannot work with the cluster's topology stops; only the leader of group 0 changes the topology.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +31,9 @@ const ROLES_PAUSE: Duration = Duration::from_secs(1);
 
 /// Takes over the topology that this node has applied in group 0, and passes it to the groups. False: the node cannot continue.
 fn learn_applied(node: &Node, zero: &Group) -> bool {
+    if node.ensure_level(level::OLDEST, "").is_ok() {
+        node.identity.on_log_raised();
+    }
     applied_cluster(node, zero).is_none_or(|cluster| learn(node, cluster, true))
 }
 
@@ -153,7 +155,7 @@ pub async fn apply(node: &Node, toml: &str) -> Result<(u64, Vec<String>), Refusa
     let revised = |cluster: &Cluster| {
         // Fails while a group is being repaired: its members are unknown then.
         (0..node.groups.count()).try_for_each(|group| node.group(group).map(drop))?;
-        let revision = revise(&cluster.topology, &file, &node.membership(), cluster.level > level::FIRST)
+        let revision = revise(&cluster.topology, &file, &node.membership())
             .map_err(|why| Refusal::new(Reason::TopologyRefused, "topology", why))?;
         Ok((revision.next, revision.changed))
     };
@@ -161,10 +163,10 @@ pub async fn apply(node: &Node, toml: &str) -> Result<(u64, Vec<String>), Refusa
 }
 
 /// Writes into the topology who votes in group 0, and that a node was `removed`; runs on the leader of that group. After a takeover
-/// nothing else tells who is to vote again. Level 1 has no record for it.
+/// nothing else tells who is to vote again.
 pub(crate) async fn record_roles(node: &Node, removed: Option<u64>) {
     let with_roles = |cluster: &Cluster| cluster.topology.with_roles(&node.membership().voters, removed);
-    if !current(node).is_ok_and(|now| now.level > level::FIRST && with_roles(&now) != now.topology) {
+    if !current(node).is_ok_and(|now| with_roles(&now) != now.topology) {
         return;
     }
     let recorded = tokio::time::timeout(ROLES_TIMEOUT, change(node, |now| Ok((with_roles(now), ())))).await;
@@ -173,7 +175,7 @@ pub(crate) async fn record_roles(node: &Node, removed: Option<u64>) {
     }
 }
 
-/// Records the voters that were promoted at level 1, or by a leader that was lost before it had recorded them.
+/// Records the voters that were promoted without a record: at level 1, or by a leader that was lost meanwhile.
 pub(super) async fn keep_roles(node: Arc<Node>) {
     loop {
         tokio::time::sleep(ROLES_PAUSE).await;
@@ -211,13 +213,7 @@ async fn set(node: &Node, now: &Cluster, next: Agreed) -> Result<u64, Refusal> {
     let (follows, topology) = (now.version, Box::new(next));
     let command = match may_follow(&now.topology, &topology) {
         Ok(()) => Command::SetTopology { follows, topology },
-        Err(_) if now.level > level::FIRST => Command::ReviseTopology { follows, topology },
-        Err(needs_more) => {
-            let fields: Vec<String> =
-                needs_more.iter().map(|one| one.between("the file", "the cluster")).collect();
-            let why = format!("this needs level 2, so run `tercet level raise` first: {}", fields.join("; "));
-            return Err(Refusal::new(Reason::TopologyRefused, "topology", why));
-        }
+        Err(_) => Command::ReviseTopology { follows, topology },
     };
     let prepared = PreparedCommand::new(&command)?;
     match zero.propose(Arc::new(prepared)).await {

@@ -11,8 +11,10 @@ use tercet_storage::index::TableOptions;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StartOptions {
-    /// A new cluster that this node forms raises itself no higher than this.
+    /// The highest level of a new cluster that this node forms.
     pub form_level: u16,
+    /// Whether a data directory of an older level is migrated. Otherwise it is refused.
+    pub migrate: bool,
     /// The node listens there, on the topology's ports. Others still dial the topology's addresses.
     pub bind: Option<IpAddr>,
     /// The memory for the filters of keys, of all groups together.
@@ -45,6 +47,7 @@ impl Default for StartOptions {
         let key_filter_bytes = TableOptions::default().filter_bytes;
         Self {
             form_level: crate::level::SPOKEN,
+            migrate: false,
             bind: None,
             key_filter_bytes,
             keys: WrappingKeys::default(),

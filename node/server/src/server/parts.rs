@@ -11,7 +11,7 @@ use tercet_storage::SegmentLog;
 use tercet_storage::index::{Index, TableOptions};
 
 use super::attach::attach_archive;
-use super::{ServerError, given_up, open_log, shorten};
+use super::{ServerError, given_up, migrate, open_log, shorten};
 use crate::clock::now_us;
 use crate::identity::Identity;
 use crate::identity::format::FormatError;
@@ -66,6 +66,7 @@ fn open_beside(
             error => ServerError::Services(format!("data directory {}: {error}", dir.display())),
         },
     )?;
+    migrate::finish(dir, &index, groups)?;
     let read = |index: &Arc<Index>| -> BTreeMap<u32, IndexFit> {
         // A damaged group is checked after its repair.
         let whole = (0..groups).filter(|group| !log.is_damaged(*group));

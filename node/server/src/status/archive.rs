@@ -24,9 +24,7 @@ impl Node {
             group.archive = Some(figures).filter(|figures| *figures != v1::ArchiveStatus::default());
         }
         status.log_segments = self.log().segment_count() as u64;
-        if self.archives() {
-            status.log_bound_segments = log_bound_segments(self.groups.count()).into();
-        }
+        status.log_bound_segments = log_bound_segments(self.groups.count()).into();
         status.stray_files = archive.iter().flat_map(|archive| archive.strays()).take(NAMED).collect();
         status.offload_stores =
             archive.iter().flat_map(|archive| archive.stores()).map(offload_store).collect();
@@ -60,8 +58,9 @@ impl Node {
             marks: tables.marks,
             filter_bytes: tables.filter_bytes,
             loaded_filter_bytes: tables.loaded_filter_bytes,
-            converting: tables.is_converting,
-            unconverted_keys: tables.unconverted_keys,
+            // A node converts its index before it serves.
+            converting: false,
+            unconverted_keys: 0,
             index_lost: tables.lost.unwrap_or_default(),
             offloaded_units: totals.offloaded_units,
             offloaded_payload_bytes: totals.offloaded_payload_bytes,

@@ -5,7 +5,6 @@
 use tercet_proto::topology::{Role, is_unspecified, port_of, reachable_from};
 use tercet_proto::v1;
 
-use crate::level;
 use crate::node::Node;
 
 impl Node {
@@ -23,10 +22,7 @@ impl Node {
         for node in &mut info.nodes {
             let registered = zero.as_ref().and_then(|zero| zero.state().ledger().registered(node.id));
             node.speaks = registered.map_or(0, |known| known.level.into());
-            // At level 1 the cluster's copy does not follow promotions, and only the file remembers them after a takeover.
-            let is_declared = info.level <= level::FIRST.into()
-                && self.topology.said().node(node.id).is_some_and(|said| said.role == Role::Voter);
-            if is_declared || voters.contains(&node.id) {
+            if voters.contains(&node.id) {
                 node.role = Role::Voter.as_str().into();
             }
             node.peer = reachable_from(&node.peer, dialled);

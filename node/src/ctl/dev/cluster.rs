@@ -12,7 +12,7 @@ use tercet_proto::topology::{DiskSetting, Topology};
 
 use super::delay::{Distances, LinkDelay};
 use super::pki::Pki;
-use crate::server::{Server, ServerConfig, ServerError};
+use crate::server::{Server, ServerConfig, ServerError, StartOptions};
 use tercet_cli::exit::Failure;
 
 /// The running servers: one for each node of the topology, five by default.
@@ -22,7 +22,7 @@ pub(crate) struct DevCluster {
 }
 
 impl DevCluster {
-    /// Starts every node. Each has its own directory below `data_dir`, named after the node.
+    /// Starts every node. Each has its own directory below `data_dir`, named after the node. An older one is migrated.
     ///
     /// # Errors
     /// A port that is in use, an unknown site, or another reason why a node does not start. Nothing is left running.
@@ -40,10 +40,10 @@ impl DevCluster {
         for config in &mut configs {
             config.certs = pki.map(|pki| pki.open(&config.node)).transpose()?;
         }
-        let started = join_all(
-            configs.into_iter().map(|config| Box::pin(Server::start_forming_at(config, form_level))),
-        )
-        .await;
+        let mut options = StartOptions::default();
+        (options.form_level, options.migrate) = (form_level, true);
+        let start = |config| Box::pin(Server::start_with_options(config, options.clone()));
+        let started = join_all(configs.into_iter().map(start)).await;
         let mut servers = Vec::new();
         let mut failure = None;
         for result in started {

@@ -36,7 +36,7 @@ fn declaration() -> v1::Entry {
     }
 }
 
-/// Prepares the first day for settlement on the next. Below level 3 a value date is refused, and the session's own date is used.
+/// Prepares the first day for settlement on the next. If an earlier run has prepared it for the session's own date, that stays.
 async fn prepare(client: &Client) -> Result<(), Failure> {
     match prepare_session_for(client, JOURNAL, SESSION, NEXT_DATE).await {
         Err(failure) if failure.exit == Exit::Refused => {

@@ -1,4 +1,5 @@
-//! Every checkpoint of a release is read, means what its log means, and is written again byte for byte.
+//! Every checkpoint of a release is converted and read, and means what its log means. The rows whose form has not changed are written again
+//! byte for byte.
 //!
 //! A node rebuilds an index that it cannot read, and then answers correctly. So answers alone would not show a changed format.
 
@@ -6,44 +7,41 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use tercet_ledger::level::HOLD_DETAILS;
 use tercet_node::identity::key::unlock;
-use tercet_node::keys::{SledKeys, lost_tables};
-use tercet_node::ledger::{Ledger, Mark, Policies};
+use tercet_node::keys::{Conversions, ConvertError, SledKeys, lost_tables};
+use tercet_node::ledger::{CommandView, Conversion, Ledger, Mark, Policies, ProposalView};
 use tercet_node::raft::codec::TAG_PROPOSAL;
 use tercet_node::raft::snapshot::{decode_stored_membership, encode_stored_membership};
 use tercet_proto::v1::abandoned_history::State;
 use tercet_storage::archive::Archive;
 use tercet_storage::cipher::{self, KeySource, WrappingKeys};
 use tercet_storage::disk::{DiskChoice, open_directory};
-use tercet_storage::folder::DirFolder;
+use tercet_storage::folder::{DirFolder, Folder};
 use tercet_storage::index::{Index, TableOptions};
-use tercet_storage::{LogOptions, SegmentLog};
+use tercet_storage::{LogOptions, LogRecord, SegmentLog};
 
 use super::cluster::{Cluster, fixtures};
 
 /// The tags of a group's index keys (`ledger/store.rs`).
 const TAGS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
-/// Runs of idempotency keys. Their bytes depend on when checkpoints were taken; the digest compares their content.
-const TAG_KEY: u8 = b'K';
-/// The list of tables, which have the keys from level 2 on. The same holds for it, and it has a random seed.
+/// The rows whose bytes depend on the level or on when checkpoints were taken: balances, open holds, unplaced balances, odd keys, and the list of
+/// tables. The digest compares their content.
+const VARYING: &[u8] = b"BbHWYT";
 const TAG_TABLE: u8 = b'T';
-/// Open holds. From level 3 on their keys end with a slot, which depends on when checkpoints were taken.
 const TAG_HOLD: u8 = b'H';
-/// The first byte of the row `T` from which tables hold the facts, too.
-const STAGE_OF_FACTS: u8 = 3;
 
 const ENCRYPTED: &str = "an encrypted index";
-const FACTS: &str = "facts in tables";
 const SLOT: &str = "a hold in a slot";
 
 /// Whether each optional part of a checkpoint was seen.
 type Coverage = BTreeMap<String, bool>;
 
 #[test]
-fn checkpoints_are_read_and_written_as_before() {
+fn checkpoints_mean_the_same_after_a_conversion_that_is_stopped_at_each_commit() {
     let mut coverage: Coverage = TAGS.chars().map(|tag| (format!("tag {tag}"), false)).collect();
-    coverage.extend([ENCRYPTED, FACTS, SLOT].map(|part| (part.into(), false)));
+    coverage.extend([ENCRYPTED, SLOT].map(|part| (part.into(), false)));
+    // The first byte of the row `T`: how far a release has come with its own conversion.
+    coverage.extend([1, 2, 4].map(|stage| (format!("stage {stage}"), false)));
     for fixture in fixtures() {
         let cluster = Cluster::unpack(&fixture);
         for node in &cluster.topology.nodes {
@@ -68,14 +66,17 @@ fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut C
     let folder = cipher::folder(DirFolder::new(directory), key.as_ref());
     let archive = Archive::read_only(folder.clone()).expect(place);
     log.attach(archive.clone()).expect(place);
-    index.attach(folder, TableOptions::default());
 
-    let mut level = 0;
     for group in 0..cluster.topology.cluster.groups {
         let place = &format!("{place}, group {group}");
+        let recorded = pairs(&index, &Ledger::key_prefix(group));
+        coverage.extend(recorded.keys().map(|key| (format!("tag {}", char::from(key[4])), true)));
+        coverage.extend(key.as_ref().map(|_| (ENCRYPTED.into(), true)));
+        let stage = recorded.iter().find(|(key, _)| key[4..] == [TAG_TABLE]).map(|(_, value)| value[0]);
+        coverage.extend(stage.map(|stage| (format!("stage {stage}"), true)));
+        coverage.extend(recorded.keys().any(|key| is_slot(key)).then(|| (SLOT.into(), true)));
+        convert_with_stops(&index, &folder, group, place);
         let restored = Ledger::restore(group, Arc::new(SledKeys(index.clone()))).expect(place);
-        // Only group 0 has the level.
-        level = restored.cluster().map_or(level, |record| record.level);
         let Some((_, applied)) = restored.applied() else { continue };
         assert_eq!(lost_tables(&index, group), None, "{place}");
         if archive.last_offloaded(group).is_some() || archive.totals(group).holes > 0 {
@@ -83,23 +84,18 @@ fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut C
             continue;
         }
         let mut stored = pairs(&index, &Ledger::key_prefix(group));
-        coverage.extend(stored.keys().map(|key| (format!("tag {}", char::from(key[4])), true)));
-        coverage.extend(key.as_ref().map(|_| (ENCRYPTED.into(), true)));
-        let tables = tempfile::tempdir().expect("a temporary folder");
-        let stage = stored.iter().find(|(key, _)| key[4..] == [TAG_TABLE]).map(|(_, value)| value[0]);
-        coverage.extend((stage >= Some(STAGE_OF_FACTS)).then(|| (FACTS.into(), true)));
-        coverage.extend(stored.keys().any(|key| is_slot(key)).then(|| (SLOT.into(), true)));
-        let mut replayed = replay(&log, group, applied, stage, level, tables.path());
+        let records = read_log(&log, group, applied);
+        let mut replayed = replay(group, &records);
         assert_same_state(&restored, &replayed, place);
+        assert_same_keys(&restored, &replayed, &records, place);
 
         let checkpoint = replayed.whole_checkpoint().expect("a checkpoint");
         checkpoint.write_table().expect("a table is written");
         let writes = checkpoint.to_writes();
         let mut written: BTreeMap<_, _> =
             writes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-        stored.retain(|key, _| ![TAG_KEY, TAG_TABLE].contains(&key[4]));
-        written.retain(|key, _| ![TAG_KEY, TAG_TABLE].contains(&key[4]));
-        let [stored, written] = [stored, written].map(without_slots);
+        stored.retain(|key, _| !VARYING.contains(&key[4]));
+        written.retain(|key, _| !VARYING.contains(&key[4]));
         for key in stored.keys().chain(written.keys()).collect::<BTreeSet<_>>() {
             assert_eq!(stored.get(key), written.get(key), "{place}: key {}", key.escape_ascii());
         }
@@ -120,38 +116,37 @@ fn is_slot(key: &[u8]) -> bool {
     key[4] == TAG_HOLD && key[9] >= 0x80
 }
 
-/// Puts each hold that has a slot under its sequence number, with which its value begins, and leaves free slots out.
-fn without_slots(rows: BTreeMap<Vec<u8>, Vec<u8>>) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let by_seq = |(key, value): (Vec<u8>, Vec<u8>)| match value.get(..8) {
-        _ if !is_slot(&key) => Some((key, value)),
-        seq => Some(([&key[..9], b"slot", seq?].concat(), value)),
-    };
-    rows.into_iter().filter_map(by_seq).collect()
+/// Converts a group in small portions, and begins anew before and after each commit, as a process does that was killed there. The first beginning
+/// is refused for want of room.
+fn convert_with_stops(index: &Arc<Index>, folder: &Arc<dyn Folder>, group: u32, place: &str) {
+    let keys = SledKeys(index.clone());
+    let mut options = TableOptions::default();
+    index.attach(folder.clone(), options);
+    let Some(whole) = Conversion::begin(group, &keys).expect(place) else { return };
+    options.converted_at_once = usize::try_from(whole.size().items).expect(place) / 4;
+    let next_commit = || Conversion::begin(group, &keys).expect(place)?.next_commit().expect(place);
+    index.attach(folder.clone(), TableOptions { spare_bytes: u64::MAX / 2, ..options });
+    let refused = Conversions::plan(&keys, [group]).err();
+    assert!(matches!(refused, Some(ConvertError::NoRoom { .. })), "{place}: {refused:?}");
+    index.attach(folder.clone(), options);
+    while let Some((writes, _)) = next_commit().and_then(|_never_committed| next_commit()) {
+        index.commit(writes).expect(place);
+    }
 }
 
-/// The ledger that today's code makes of the log up to an index. Its checkpoint is one of this `level` whose tables are at this `stage`.
-fn replay(log: &SegmentLog, group: u32, last: u64, stage: Option<u8>, level: u16, folder: &Path) -> Ledger {
-    let index = Arc::new(Index::in_memory());
-    if let Some(stage) = stage {
-        let tables = index.attach(Arc::new(DirFolder::new(folder)), TableOptions::default());
-        tables.allow_writing();
-        if stage >= STAGE_OF_FACTS {
-            tables.allow_facts();
-        }
-        if level >= HOLD_DETAILS {
-            tables.allow_details();
-        }
-    }
-    let mut ledger = Ledger::new(group, Arc::new(SledKeys(index)));
-    if stage.is_some() {
-        ledger.keep_fates();
-    }
+fn read_log(log: &SegmentLog, group: u32, last: u64) -> Vec<LogRecord> {
     let mut records = Vec::new();
     while records.len() as u64 <= last {
         let more = log.read(group, records.len() as u64..last + 1, usize::MAX).expect("the log is read");
         assert!(!more.is_empty(), "the log ends before its checkpoint");
         records.extend(more);
     }
+    records
+}
+
+/// The ledger that today's code makes of a log.
+fn replay(group: u32, records: &[LogRecord]) -> Ledger {
+    let mut ledger = Ledger::new(group, Arc::new(SledKeys(Arc::new(Index::in_memory()))));
     for record in records {
         if record.tag == TAG_PROPOSAL {
             ledger.apply(record.term, record.index, &record.payload).expect("a proposal applies");
@@ -180,6 +175,19 @@ fn assert_same_state(restored: &Ledger, replayed: &Ledger, place: &str) {
                 (mark, of.undone(name, seq), of.session(name, session))
             };
             assert_eq!(lookups(restored), lookups(replayed), "{place}: {name} {seq}");
+        }
+    }
+}
+
+/// The digest covers what is stored with a key, but not whether the key finds it.
+fn assert_same_keys(restored: &Ledger, replayed: &Ledger, records: &[LogRecord], place: &str) {
+    for record in records.iter().filter(|record| record.tag == TAG_PROPOSAL) {
+        for command in ProposalView::parse(&record.payload).expect(place).commands() {
+            let CommandView::Append(append) = command.expect(place) else { continue };
+            for key in append.entries().map(|entry| entry.expect(place).key()) {
+                let seq_in = |ledger: &Ledger| ledger.locate_key(append.journal(), key);
+                assert_eq!(seq_in(restored), seq_in(replayed), "{place}: key {key:?}");
+            }
         }
     }
 }

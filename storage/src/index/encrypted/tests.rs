@@ -1,10 +1,12 @@
 //! An encrypted index against a plain one, and against wrong keys and changed rows.
 
+use std::collections::BTreeMap;
+
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
-use crate::index::Index;
+use crate::index::{Index, KeyValue};
 use crate::types::StoreId;
 
 const STORE: StoreId = StoreId([3; 16]);
@@ -66,7 +68,6 @@ fn compare(encrypted: &Index, seed: u64, tags: &[u8], commits: usize) {
             let prefix = &source[..rng.random_range(0..=source.len())];
             let (most, context) = (rng.random_range(1..40), format!("seed {seed}: {prefix:?}, {key:?}"));
             assert_eq!(encrypted.get(&key), plain.get(&key), "{context}");
-            assert_eq!(encrypted.floor(prefix, &key), plain.floor(prefix, &key), "{context}");
             assert_eq!(
                 scanned(encrypted, prefix, &key, most),
                 scanned(&plain, prefix, &key, most),

@@ -7,7 +7,6 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tercet_ledger::ledger::Ledger;
 use tercet_ledger::old_ends::source_name;
 use tercet_storage::archive::Archive;
 use tercet_storage::cipher::{self, Key, WrappingKeys};
@@ -22,7 +21,7 @@ use tercet_recovery::abandoned::{Abandoned, UNREADABLE, owner_of};
 use tercet_recovery::salvage::{Directory, Origin, Resumed, Source};
 use tercet_replica::identity::format::{self, FormatError};
 use tercet_replica::identity::{IdentityError, Resting, key};
-use tercet_replica::keys::{SledKeys, copy_index};
+use tercet_replica::keys::{copy_index, open_stored};
 use tercet_replica::replica::copy::READY;
 use tercet_replica::succession::ends::of_old_log;
 use tercet_replica::succession::salvage::OldLog;
@@ -66,7 +65,7 @@ impl Disk {
         scratch: &Path,
     ) -> Result<Option<Resumed>, Box<dyn std::error::Error>> {
         let index = copy_index(&self.path, self.key.as_ref(), scratch)?;
-        let ledger = Ledger::restore(group, Arc::new(SledKeys(index.clone())))?;
+        let ledger = open_stored(&index, group)?;
         if let Some(why) = ledger.tables().lost() {
             return Err(why.into());
         }

@@ -7,11 +7,10 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 
-use tercet_ledger::ledger::Ledger;
 use tercet_proto::topology::Topology;
 use tercet_replica::identity::parts::FoundLog;
 use tercet_replica::identity::{check_node_file, key};
-use tercet_replica::keys::{SledKeys, read_index};
+use tercet_replica::keys::{open_stored, read_index};
 use tercet_replica::raft::electorate;
 use tercet_replica::topology_truth::Truth;
 use tercet_storage::ClosedLog;
@@ -67,11 +66,17 @@ impl Recheck<'_> {
         Truth::check_stored(&dir.path, &self.plan.cluster_id).map_err(|error| not_whole(error.into()))?;
 
         let scratch = ScratchDir::new(self.scratch, std::slice::from_ref(&dir.path))?;
-        let index = read_index(&dir.path, dir.key.as_ref(), log.report().store, &scratch.path)
-            .map_err(|error| {
-                Failure::failed(format!("checking a copy of the index of {shown} (see --scratch): {error}"))
-            })?
-            .ok_or_else(|| not_whole("its index is missing, damaged or another directory's".into()))?;
+        let index = read_index(
+            &dir.path,
+            dir.key.as_ref(),
+            log.report().store,
+            self.topology.cluster.groups,
+            &scratch.path,
+        )
+        .map_err(|error| {
+            Failure::failed(format!("checking a copy of the index of {shown} (see --scratch): {error}"))
+        })?
+        .ok_or_else(|| not_whole("its index is missing, damaged or another directory's".into()))?;
         // Holes were compared with the plan when the records were read.
         let findings = check_files(dir, Some(&scratch.path))?.findings;
         if let Some(finding) = findings.into_iter().find(|finding| finding.fault != Fault::Hole.name()) {
@@ -126,7 +131,7 @@ impl Recheck<'_> {
 /// Loads a group's state as a start does, and checks that it covers the whole restore and belongs to this log.
 fn check_state(index: &Arc<Index>, log: &ClosedLog, cut: &GroupCut) -> Result<(), Defect> {
     let group = cut.group;
-    let ledger = Ledger::restore(group, Arc::new(SledKeys(index.clone())))?;
+    let ledger = open_stored(index, group)?;
     if let Some(why) = ledger.tables().lost() {
         return Err(why.into());
     }

@@ -46,10 +46,10 @@ fn put_totals(out: &mut Vec<u8>, totals: Totals) {
 }
 
 /// Writes a balance as it was: key u8 length + bytes, totals, flags u8; with 1: two business dates u32 each, and the held totals on them;
-/// with 2: what was spendable, i128; with 4, which needs `has_details`: the debts, i128.
-pub(super) fn put_before(out: &mut Vec<u8>, key: &[u8], before: &Before, has_details: bool) {
+/// with 2: what was spendable, i128; with 4: the debts, i128.
+pub(super) fn put_before(out: &mut Vec<u8>, key: &[u8], before: &Before) {
     let spendable = before.capped.map(|capped| capped.spendable);
-    let debts = before.capped.and_then(|capped| capped.debts).filter(|_| has_details);
+    let debts = before.capped.and_then(|capped| capped.debts);
     out.push(u8::try_from(key.len()).unwrap_or(u8::MAX));
     out.extend_from_slice(key);
     put_totals(out, before.totals);

@@ -1,4 +1,4 @@
-//! Stores a journal's balances in sequence, from level 5 on. With a row for each balance, nearly every change rewrites a leaf of the index.
+//! Stores a journal's balances in sequence. With a row for each balance, as below level 5, nearly every change would rewrite a leaf of the index.
 //!
 //! Balances are numbered as they appear, and their names are written once, in pages. Each checkpoint appends the totals that have changed
 //! to the *current* of two logs. It also *sweeps* as many further balances into that log, in the order of their numbers. When the sweep
@@ -84,18 +84,11 @@ impl BalanceLog {
     }
 
     /// Begins a checkpoint, and freezes the balances for it.
-    pub(in crate::ledger) fn begin(
-        &mut self,
-        balances: &mut Balances,
-        since_cutoff: Option<&SinceCutoff>,
-        may_convert: bool,
-    ) {
+    pub(in crate::ledger) fn begin(&mut self, balances: &mut Balances, since_cutoff: Option<&SinceCutoff>) {
         let count = number_of(balances.len());
         let changed = number_of(balances.dirty.len());
         let openings = since_cutoff.filter(|_| count > 0).map(|since| since.version);
-        if !self.is_used() && !may_convert {
-            self.single_rows = count;
-        } else if changed > 0 || count > self.count || self.single_rows > 0 || openings != self.openings {
+        if changed > 0 || count > self.count || self.single_rows > 0 || openings != self.openings {
             let step = changed.max(count.div_ceil(SWEEP_CHECKPOINTS));
             let swept = if self.is_used() { count.min(self.swept.saturating_add(step)) } else { count };
             balances.count_as_changed(self.swept..swept);

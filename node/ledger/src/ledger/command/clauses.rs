@@ -14,7 +14,7 @@ use tercet_proto::v1::settlement::Stage;
 use tercet_proto::v1::{AppendRequest, Condition, Entry};
 use tercet_storage::mutants::Mutant;
 
-use super::super::runs::CONTENT_BYTES;
+use super::super::key_record::CONTENT_BYTES;
 use super::super::store::put_short;
 
 use crate::payment::{self, Name};

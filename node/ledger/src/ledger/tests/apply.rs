@@ -574,36 +574,6 @@ fn a_proposal_that_cannot_be_read_stops_the_ledger() {
     assert!(replica.ledger.begin_checkpoint().is_none(), "a half-applied state is never written");
 }
 
-#[test]
-fn new_keys_do_not_touch_the_index_and_old_ones_search_its_runs() {
-    let mut replica = Replica::with_journal();
-    let keys: Vec<String> = (0..2_000).map(|at| format!("key-{at}")).collect();
-    for chunk in keys.chunks(500) {
-        replica.append(chunk.iter().map(|key| payment(key, "AB", 1)).collect());
-        replica.checkpoint();
-    }
-    let gets = replica.index.gets.load(Ordering::Relaxed);
-    assert!(gets <= 20, "2,000 new keys looked into the index {gets} times");
-    let outcome = replica.append(keys[..500].iter().map(|key| payment(key, "AB", 1)).collect());
-    assert!(appended(&outcome).iter().all(|entry| matches!(entry, EntryOutcome::Replayed { .. })));
-    // At most once in each of the four runs.
-    let looked = replica.index.gets.load(Ordering::Relaxed) - gets;
-    assert!((500..=2_000).contains(&looked), "{looked} searches for 500 old keys");
-}
-
-#[test]
-fn a_failing_index_stops_the_ledger_instead_of_doubling_an_entry() {
-    let mut replica = Replica::with_journal();
-    replica.append(vec![payment("k", "AB", 1)]);
-    replica.checkpoint();
-    replica.index.broken.store(true, Ordering::Relaxed);
-    let mut builder = replica.builder();
-    builder.push_prepared(&PreparedCommand::append(&request("j", vec![payment("k", "AB", 1)])).unwrap());
-    let error = replica.try_apply(Some(builder.finish())).unwrap_err();
-    assert_eq!(error, LedgerError::Index("no".into()));
-    assert_eq!(replica.ledger.apply_other(1, 2), Err(LedgerError::Failed));
-}
-
 /// After a takeover the groups' logs end at different times: group 0 may have lost its mapping for a journal that group 1 still
 /// has.
 #[test]

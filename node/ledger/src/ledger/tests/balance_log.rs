@@ -1,21 +1,16 @@
-//! Tests of the balances' form from level 5 on.
+//! Tests of the balances' form.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::support::{Replica, payment};
+use super::legacy::restart_with_single_rows;
+use super::support::{Replica, payment, writes_of};
 use crate::ledger::{Ledger, LedgerError};
 
 fn pay(replica: &mut Replica, accounts: impl IntoIterator<Item = usize>, amount: i64) {
     let round = replica.log.len();
     let to = |account| payment(&format!("{round}-{account}"), &format!("A{account}"), amount);
     replica.append(accounts.into_iter().map(to).collect());
-}
-
-fn converted() -> Replica {
-    let replica = Replica::with_journal();
-    replica.index.files().1.allow_balance_logs();
-    replica
 }
 
 fn is_of_balances(key: &[u8]) -> bool {
@@ -30,7 +25,7 @@ pub(super) fn rows(replica: &Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 #[test]
 fn the_stored_bytes_stay_as_they_are() {
-    let mut replica = converted();
+    let mut replica = Replica::with_journal();
     pay(&mut replica, [7], 0x0102);
     replica.checkpoint();
     let expected: [(&[u8], &[u8]); 3] = [
@@ -46,11 +41,10 @@ fn the_stored_bytes_stay_as_they_are() {
 fn a_checkpoint_costs_what_has_changed() {
     let mut replica = Replica::with_journal();
     pay(&mut replica, 0..3_000, 1);
-    replica.checkpoint();
-    replica.index.files().1.allow_balance_logs();
+    restart_with_single_rows(&mut replica);
     for round in 0..120 {
         pay(&mut replica, (0..100).map(|at| (round + at * 29) % 3_000), 1);
-        let writes = replica.ledger.whole_checkpoint().unwrap().to_writes();
+        let writes = writes_of(replica.ledger.whole_checkpoint().unwrap());
         let own = writes.iter().filter(|(key, _)| is_of_balances(key));
         let bytes: usize = own.flat_map(|(_, value)| value).map(Vec::len).sum();
         assert!(round == 0 || bytes < 100 * 20, "{bytes} bytes in round {round}");
@@ -65,7 +59,7 @@ fn a_checkpoint_costs_what_has_changed() {
 
 #[test]
 fn a_missing_or_damaged_row_is_refused() {
-    let mut replica = converted();
+    let mut replica = Replica::with_journal();
     for accounts in [0..300, 0..5] {
         pay(&mut replica, accounts, 1);
         replica.checkpoint();
@@ -92,13 +86,13 @@ proptest! {
     /// Payments go on while a checkpoint is filled, and the node may die before or after each commit, also within the conversion.
     #[test]
     fn a_checkpoint_has_the_balances_of_its_moment(
-        raised_at in 0..4_usize,
+        upgraded_at in 0..4_usize,
         rounds in prop::collection::vec((payments(), payments(), 0..6), 16),
     ) {
         let mut replica = Replica::with_journal();
         for (round, (before, meanwhile, fate)) in rounds.into_iter().enumerate() {
-            if round == raised_at {
-                replica.index.files().1.allow_balance_logs();
+            if round == upgraded_at {
+                restart_with_single_rows(&mut replica);
             }
             pay(&mut replica, before.0..before.0 + before.1, before.2);
             let digest = replica.ledger.digest().unwrap();
@@ -109,7 +103,7 @@ proptest! {
             pay(&mut replica, meanwhile.0..meanwhile.0 + meanwhile.1, meanwhile.2);
             while replica.ledger.fill_checkpoint(&mut checkpoint) {}
             if fate != 0 {
-                replica.index.commit(checkpoint.to_writes());
+                replica.index.commit(writes_of(checkpoint));
                 replica.ledger.finish_checkpoint();
                 prop_assert_eq!(Ledger::restore(0, replica.index.clone()).unwrap().digest().unwrap(), digest);
             }

@@ -60,7 +60,6 @@ fn declare_alias(replica: &mut Replica, name: &str, participant: &str) {
 /// A journal with unique references. Bank A has the accounts A1 and A2, and each other bank one account with its own name.
 pub(super) fn house() -> Replica {
     let mut replica = Replica::with_journal();
-    replica.raise();
     let amendment = Amendment { unique_references: true, ..Default::default() };
     assert_eq!(
         append(&mut replica, &control("rule", Kind::Amendment, Body::Amendment(Box::new(amendment)))),

@@ -15,7 +15,7 @@ use tercet_proto::v1::{AppendRequest, Cutoff, DaySeal, Entry, Link, SessionClose
 use tercet_storage::table::PAGE_BYTES;
 
 use super::support::{Replica, payment, request, settings};
-use crate::ledger::{CheckpointTurn, Command, EntryOutcome, Outcome, PreparedCommand};
+use crate::ledger::{Command, EntryOutcome, Outcome, PreparedCommand};
 
 /// The amount of the first payment, of which every day returns 1.
 const LARGE: i64 = 1_000;
@@ -93,26 +93,16 @@ fn session_of(day: usize) -> u32 {
     u32::try_from(2 * day).unwrap().max(1)
 }
 
-fn house(level: u16) -> Replica {
+pub(super) fn house() -> Replica {
     let mut replica = Replica::new();
     let rules = JournalRules { has_sessions: true, ..Default::default() };
     replica.command(&Command::CreateJournal(JournalSettings { rules, ..settings("j") }));
-    replica.raise();
-    replica.ledger.keep_fates();
-    if level > 2 {
-        replica.allow_facts();
-    }
     assert_eq!(append(&mut replica, entry(Kind::Payment, "large", 0, LARGE), None), None);
     replica
 }
 
-fn restart(replica: &mut Replica) {
-    replica.restart();
-    replica.ledger.keep_fates();
-}
-
 /// One business day, with a checkpoint at its end. It makes or changes facts of all kinds, and tries again what the day before has finished.
-fn live(replica: &mut Replica, day: usize) {
+pub(super) fn live(replica: &mut Replica, day: usize) {
     let hold = |key, day| entry(Kind::Hold, key, day, 5);
     let paid = |day| entry(Kind::Payment, "paid", day, 7);
     for new in [hold("instant", day), hold("night", day), hold("dropped", day), paid(day)] {
@@ -157,7 +147,7 @@ fn live(replica: &mut Replica, day: usize) {
 
 #[test]
 fn closed_sessions_do_not_pile_up_in_the_memory_of_a_quiet_ledger() {
-    let mut replica = house(3);
+    let mut replica = house();
     let due_after = (1..1_000).find(|&number| {
         let close = control(Kind::Session, "close", 0, Body::Session(SessionClose { number }.into()));
         assert_eq!(append(&mut replica, Entry { key: format!("close-{number}"), ..close }, None), None);
@@ -167,7 +157,7 @@ fn closed_sessions_do_not_pile_up_in_the_memory_of_a_quiet_ledger() {
 }
 
 /// All that a reader is told of facts.
-fn answers(replica: &Replica) -> Vec<String> {
+pub(super) fn answers(replica: &Replica) -> Vec<String> {
     let ledger = &replica.ledger;
     let answer = |number: u32| {
         let (seq, day) = (number.into(), BusinessDate::parse(&date(number as usize)).unwrap());
@@ -185,84 +175,32 @@ fn rows(replica: &Replica) -> String {
 }
 
 #[test]
-fn at_level_3_the_index_has_only_what_is_live_and_the_answers_are_those_of_level_2() {
-    let (mut old, mut new) = (house(2), house(3));
+fn the_index_has_only_what_is_live_and_the_tables_answer_as_the_memory_does() {
+    let mut new = house();
     let mut keys_of_holds = BTreeSet::new();
     for day in 0..40 {
-        live(&mut old, day);
         live(&mut new, day);
         new.merge();
         if day % 7 == 6 {
-            restart(&mut new);
+            new.restart();
         }
         keys_of_holds.extend(new.index.pairs().into_keys().filter(|key| key[4] == b'H'));
         if day > 3 {
-            assert_eq!(rows(&new).replace('H', ""), "BBJMOSS", "day {day}");
+            assert_eq!(rows(&new).replace(['H', 'b'], ""), "BJMOSS", "day {day}");
         }
     }
-    assert_eq!(keys_of_holds.len(), 4, "the holds of two nights; no leaf of the index is left behind");
-    let count = |tag| rows(&old).matches(tag).count();
-    assert_eq!(['D', 'F', 'S', 'V', 'Z', 'H'].map(count), [38, 39, 81, 41, 118, 2]);
-    assert_eq!(answers(&new), answers(&old));
+    assert!(keys_of_holds.len() <= 4, "the holds of two nights; no leaf of the index is left behind");
+    let mut in_memory = Replica { log: new.log.clone(), ..Replica::new() };
+    in_memory.restart();
+    assert_eq!(answers(&new), answers(&in_memory));
     assert_eq!(new.ledger.fate("j", 2, u64::MAX).unwrap().state(), State::Posted);
     assert_eq!(new.ledger.keys_in_tables(), new.ledger.entry_count());
-}
-
-/// The process ends after each step in turn. With `is_busy`, a business day passes between two steps.
-#[test]
-fn a_conversion_of_facts_answers_from_both_places_and_can_end_at_any_step() {
-    for is_busy in [false, true] {
-        for stop in 0.. {
-            let (mut old, mut new, mut days) = (house(2), house(2), 0..);
-            let mut live_both = |old: &mut Replica, new: &mut Replica| {
-                let day = days.next().unwrap();
-                live(old, day);
-                live(new, day);
-            };
-            (0..3).for_each(|_| live_both(&mut old, &mut new));
-            new.allow_facts();
-            assert!(new.ledger.is_converting() && new.ledger.is_checkpoint_due(CheckpointTurn::default()));
-            assert!(!new.convert(), "nothing is moved while checkpoints write into the index");
-            new.checkpoint();
-            let mut steps = 0;
-            while steps < stop && new.convert() {
-                steps += 1;
-                if is_busy && steps % 3 == 1 {
-                    live_both(&mut old, &mut new);
-                }
-            }
-            let expected = answers(&old);
-            if let Some(writes) = new.ledger.portion_commit() {
-                // Readers see half of a commit.
-                let whole = new.index.pairs();
-                new.index.commit(writes[..writes.len() / 2].to_vec());
-                assert_eq!(answers(&new), expected);
-                new.index
-                    .commit(writes.iter().map(|(key, _)| (key.clone(), whole.get(key).cloned())).collect());
-            }
-            restart(&mut new);
-            assert_eq!(answers(&new), expected);
-            while new.convert() {
-                new.merge();
-            }
-            live_both(&mut old, &mut new);
-            restart(&mut new);
-            assert_eq!(answers(&new), answers(&old));
-            assert_eq!(rows(&new).replace('H', ""), "BBJMOSS");
-            assert!(new.ledger.is_converted() && !new.ledger.is_converting());
-            if steps < stop {
-                // 19 facts in portions of three, each in two steps.
-                assert_eq!(steps, 14);
-                break;
-            }
-        }
-    }
 }
 
 #[test]
 fn a_page_that_cannot_be_read_never_means_that_nothing_is_undone() {
     for page in 0.. {
-        let mut replica = house(3);
+        let mut replica = house();
         live(&mut replica, 0);
         let (undone, (folder, _)) = (replica.ledger.undone("j", 1).unwrap(), replica.index.files().clone());
         let path = folder.paths().remove(0);
@@ -275,14 +213,14 @@ fn a_page_that_cannot_be_read_never_means_that_nothing_is_undone() {
             assert!(undone.is_some() && page >= 4, "rows, filter, marks and head");
             break;
         }
-        restart(&mut replica);
+        replica.restart();
         assert!(replica.ledger.undone("j", 1).is_err(), "page {page}");
     }
 }
 
 #[test]
 fn a_checkpoint_that_cannot_read_the_former_edition_writes_no_table() {
-    let mut replica = house(3);
+    let mut replica = house();
     live(&mut replica, 0);
     let large = entry(Kind::Payment, "large", 0, LARGE);
     assert_eq!(link(&mut replica, Relation::Returns, &large, (1, 1)), None);

@@ -1,4 +1,4 @@
-//! Tests of the open holds' form from level 5 on.
+//! Tests of the open holds' form.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -8,18 +8,12 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::{Entry, Link};
 
 use super::clearing_rules::send;
+use super::legacy::restart_with_single_rows;
 use super::support::{Replica, payment, request};
 use crate::ledger::{Ledger, LedgerError};
 
 fn hold(key: &str) -> Entry {
     Entry { kind: Kind::Hold.into(), ..payment(key, "B", 2) }
-}
-
-fn with_slots() -> Replica {
-    let replica = Replica::with_journal();
-    replica.raise();
-    replica.allow_facts();
-    replica
 }
 
 fn rows(replica: &Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -28,11 +22,10 @@ fn rows(replica: &Replica) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 #[test]
 fn a_block_keeps_its_bytes_and_is_refused_if_damaged() {
-    let mut replica = with_slots();
+    let mut replica = Replica::with_journal();
     replica.append(vec![hold("a")]);
-    replica.checkpoint();
+    restart_with_single_rows(&mut replica);
     let single = rows(&replica).remove(0);
-    replica.index.files().1.allow_balance_logs();
     replica.append(vec![hold("b")]);
     replica.checkpoint();
     let [(key, value)] = &rows(&replica)[..] else { panic!("the holds share no row") };
@@ -75,13 +68,13 @@ proptest! {
     /// Holds begin and end while a checkpoint waits, and the node may die before or after each commit, with rows of both forms.
     #[test]
     fn a_checkpoint_has_the_holds_of_its_moment(
-        raised_at in 0..4_usize,
+        upgraded_at in 0..4_usize,
         rounds in prop::collection::vec(([(1..20_usize, 1..20_usize), (1..4_usize, 1..20_usize)], 0..4), 8),
     ) {
-        let mut replica = with_slots();
+        let mut replica = Replica::with_journal();
         for (round, ([before, meanwhile], fate)) in rounds.into_iter().enumerate() {
-            if round == raised_at {
-                replica.index.files().1.allow_balance_logs();
+            if round == upgraded_at {
+                restart_with_single_rows(&mut replica);
             }
             change(&mut replica, before);
             let digest = replica.ledger.digest().unwrap();
@@ -130,8 +123,7 @@ fn posting_a_hold_leaves_all_other_holds_with_rows_of_their_own_open() {
     for (in_slots, posted) in
         [false, true].into_iter().flat_map(|form| keys.iter().map(move |key| (form, key)))
     {
-        let mut replica = with_slots();
-        replica.index.files().1.allow_balance_logs();
+        let mut replica = Replica::with_journal();
         replica.append(keys.iter().map(|key| hold(key)).collect());
         replica.checkpoint();
         split_blocks(&replica, in_slots);

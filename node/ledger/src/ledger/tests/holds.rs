@@ -136,64 +136,52 @@ fn inherited_and_salvaged_holds_wait_for_the_recovery_or_for_a_release_after_the
     }
 }
 
-/// Below level 4, a checkpoint must store what the former version can read, and so the details are unknown afterwards.
 #[test]
 fn a_fate_tells_of_a_timeout_and_of_a_partial_payment() {
-    for has_details in [false, true] {
-        let mut replica = house();
-        replica.allow_facts();
-        if has_details {
-            replica.index.files().1.allow_details();
-        }
-        let [voided, timed] = ["voided", "timed"].map(|key| hold(&mut replica, key, ""));
-        let [_, part] = ["expired", "part"].map(|key| hold(&mut replica, key, "2026-03-02"));
-        let linked = |key: Option<&str>, kind: Kind, relation: Relation, target: &Entry, postings| {
-            let content_hash = EntryHasher::of(target).unwrap().content_hash();
-            let link = Link {
-                relation: relation.into(),
-                key: target.key.clone(),
-                content_hash: content_hash.to_vec().into(),
-            };
-            let key = key.map_or(timeout_key(&content_hash), str::to_owned);
-            request(
-                "j",
-                vec![Entry {
-                    kind: kind.into(),
-                    link: Some(Box::new(link)),
-                    postings,
-                    ..payment(&key, "B", 1)
-                }],
-            )
+    let mut replica = house();
+    let [voided, timed] = ["voided", "timed"].map(|key| hold(&mut replica, key, ""));
+    let [_, part] = ["expired", "part"].map(|key| hold(&mut replica, key, "2026-03-02"));
+    let linked = |key: Option<&str>, kind: Kind, relation: Relation, target: &Entry, postings| {
+        let content_hash = EntryHasher::of(target).unwrap().content_hash();
+        let link = Link {
+            relation: relation.into(),
+            key: target.key.clone(),
+            content_hash: content_hash.to_vec().into(),
         };
-        let mut half = part.postings.clone();
-        half.iter_mut().for_each(|posting| posting.amount = 50);
-        assert_eq!(
-            send(&mut replica, &linked(Some("half"), Kind::Post, Relation::Posts, &part, half), Some(&part)),
-            None
-        );
-        assert_eq!(link(&mut replica, Relation::Voids, &voided, ""), None);
-        assert_eq!(link(&mut replica, Relation::Posts, &timed, ""), None);
-        assert_eq!(
-            send(&mut replica, &linked(None, Kind::Void, Relation::Voids, &timed, Vec::new()), Some(&timed)),
-            None
-        );
-        let cutoff = Cutoff { closing: "2026-03-02".into(), next: "2026-03-03".into(), session: 0 };
-        assert_eq!(append(&mut replica, &control("cut", Kind::Cutoff, Body::Cutoff(Box::new(cutoff)))), None);
-        let sweeping =
-            Entry { kind: Kind::Hold.into(), business_date: "2026-03-03".into(), ..payment("next", "B", 1) };
-        assert_eq!(append(&mut replica, &sweeping), None);
-        restart(&mut replica);
-        for (key, state, timed_out, partly_posted) in [
-            ("voided", State::Voided, false, false),
-            ("timed", State::Voided, true, true),
-            ("expired", State::Expired, false, false),
-            ("part", State::Expired, false, true),
-        ] {
-            let seq = replica.ledger.locate_key("j", key).unwrap().unwrap();
-            let fate = replica.ledger.detailed_fate("j", seq, 200, u64::MAX).unwrap();
-            let expected = (state, timed_out && has_details, has_details.then_some(partly_posted));
-            assert_eq!((fate.state(), fate.timed_out, fate.partly_posted), expected, "{key}");
-        }
+        let key = key.map_or(timeout_key(&content_hash), str::to_owned);
+        request(
+            "j",
+            vec![Entry { kind: kind.into(), link: Some(Box::new(link)), postings, ..payment(&key, "B", 1) }],
+        )
+    };
+    let mut half = part.postings.clone();
+    half.iter_mut().for_each(|posting| posting.amount = 50);
+    assert_eq!(
+        send(&mut replica, &linked(Some("half"), Kind::Post, Relation::Posts, &part, half), Some(&part)),
+        None
+    );
+    assert_eq!(link(&mut replica, Relation::Voids, &voided, ""), None);
+    assert_eq!(link(&mut replica, Relation::Posts, &timed, ""), None);
+    assert_eq!(
+        send(&mut replica, &linked(None, Kind::Void, Relation::Voids, &timed, Vec::new()), Some(&timed)),
+        None
+    );
+    let cutoff = Cutoff { closing: "2026-03-02".into(), next: "2026-03-03".into(), session: 0 };
+    assert_eq!(append(&mut replica, &control("cut", Kind::Cutoff, Body::Cutoff(Box::new(cutoff)))), None);
+    let sweeping =
+        Entry { kind: Kind::Hold.into(), business_date: "2026-03-03".into(), ..payment("next", "B", 1) };
+    assert_eq!(append(&mut replica, &sweeping), None);
+    restart(&mut replica);
+    for (key, state, timed_out, partly_posted) in [
+        ("voided", State::Voided, false, false),
+        ("timed", State::Voided, true, true),
+        ("expired", State::Expired, false, false),
+        ("part", State::Expired, false, true),
+    ] {
+        let seq = replica.ledger.locate_key("j", key).unwrap().unwrap();
+        let fate = replica.ledger.detailed_fate("j", seq, 200, u64::MAX).unwrap();
+        let expected = (state, timed_out, Some(partly_posted));
+        assert_eq!((fate.state(), fate.timed_out, fate.partly_posted), expected, "{key}");
     }
     let date = BusinessDate::parse("2026-03-02").unwrap();
     assert_eq!(Fate::Expired(date, Some(0x0102)).encode(), [5, 0xce, 0x25, 0x35, 0x01, 2, 1]);

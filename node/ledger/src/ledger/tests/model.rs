@@ -679,16 +679,11 @@ fn prelude() -> Vec<Vec<Step>> {
     vec![create.collect(), vec![Step::Append { journal: 1, drafts, records: false }]]
 }
 
-/// Applies the events to a replica that never stops and to one that restarts, and compares both with the model. Returns the model. In two runs of
-/// three the second one is raised on the way, mostly on to level 3, and from then on converts and merges between the events.
+/// Applies the events to a replica that never stops and to one that restarts, and compares both with the model. Returns the model. The second
+/// one merges its tables between the events, and in some runs goes on from the single rows of an older level.
 fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> {
     let mut steady = Replica::new();
     let mut restarted = Replica::new();
-    restarted.ledger.keep_fates();
-    let restart = |replica: &mut Replica| {
-        replica.restart();
-        replica.ledger.keep_fates();
-    };
     let (mut model, mut again) = (Model::default(), Model::default());
     for steps in prelude {
         apply(&mut steady, &mut model, 1, steps);
@@ -698,21 +693,12 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
     // The journal of class `geo` after each proposal. None of them is placed, so each can still be shown.
     let mut unplaced = Vec::new();
     for (number, event) in events.iter().enumerate() {
-        if number == events.len() / 4 && !events.len().is_multiple_of(3) {
-            restarted.checkpoint();
-            restarted.raise();
-            restarted.checkpoint();
-        }
-        if number == events.len() / 2 && !events.len().is_multiple_of(5) {
-            restarted.allow_facts();
-        }
-        if number == events.len() / 3 && events.len().is_multiple_of(2) {
-            restarted.index.files().1.allow_balance_logs();
+        if number == events.len() / 3 && events.len().is_multiple_of(2) && writing.is_none() {
+            super::legacy::restart_with_single_rows(&mut restarted);
         }
         if number >= events.len() / 2 && restarted.ledger.is_checkpoint_due(CheckpointTurn::default()) {
             restarted.checkpoint();
         }
-        restarted.convert();
         restarted.merge();
         match event {
             Event::Proposal { clock_us, steps } => {
@@ -746,7 +732,7 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
             Event::Restart => {
                 // A checkpoint that was being written is lost.
                 writing = None;
-                restart(&mut restarted);
+                restarted.restart();
             }
         }
         prop_assert_eq!(steady.ledger.digest().unwrap(), restarted.ledger.digest().unwrap());
@@ -759,14 +745,10 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
     check(&steady, &model);
     check_unplaced(&steady);
     check(&restarted, &model);
-    restart(&mut restarted);
+    restarted.restart();
     check(&restarted, &model);
-    // The keys, and then the facts.
-    for _ in 0..2 {
-        restarted.checkpoint();
-        while restarted.convert() {}
-    }
-    restart(&mut restarted);
+    restarted.checkpoint();
+    restarted.restart();
     prop_assert_eq!(steady.ledger.digest().unwrap(), restarted.ledger.digest().unwrap());
     check(&restarted, &model);
     check_unplaced(&restarted);

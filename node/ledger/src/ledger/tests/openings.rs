@@ -128,7 +128,7 @@ enum Step {
 fn commit(replica: &mut Replica, begun: Option<Checkpoint>) {
     let Some(mut checkpoint) = begun else { return };
     while replica.ledger.fill_checkpoint(&mut checkpoint) {}
-    replica.index.commit(checkpoint.to_writes());
+    replica.index.commit(super::support::writes_of(checkpoint));
     replica.ledger.finish_checkpoint();
 }
 
@@ -139,7 +139,6 @@ fn an_opening_outlasts_a_restart_after_every_short_story() {
     for number in 0..STEPS.len().pow(4) {
         let story = [0, 1, 2, 3].map(|at| STEPS[number / STEPS.len().pow(at) % STEPS.len()]);
         let mut books = Books::new();
-        books.replica.index.files().1.allow_balance_logs();
         books.book(0, payment("first", "B", 7));
         let mut changed = books.cut(0);
         let mut day = 1;
@@ -178,7 +177,6 @@ fn an_opening_outlasts_a_restart_after_every_short_story() {
 #[test]
 fn the_stored_sums_stay_as_they_are() {
     let mut books = Books::new();
-    books.replica.index.files().1.allow_balance_logs();
     books.book(0, payment("first", "B", 7));
     let cut = books.cut(0).to_le_bytes();
     books.book(1, payment("second", "B", 3));

@@ -69,7 +69,6 @@ fn play(rules: JournalRules, story: impl Fn(&mut House)) {
     let digests = ways.map(|after_request| {
         let mut house = House { replica: Replica::new(), after_request };
         house.replica.command(&Command::CreateJournal(JournalSettings { rules, ..settings("j") }));
-        house.replica.raise();
         for name in ["SENDER", "B"] {
             assert_eq!(house.append(bank(name)), BOOKED);
             for currency in ["CZK", "EUR"] {

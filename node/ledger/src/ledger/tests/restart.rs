@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::support::{MapIndex, Replica, agreed, payment, register};
+use super::support::{MapIndex, Replica, agreed, payment, register, writes_of};
 use crate::ledger::{CheckpointTurn, Ledger, LedgerError};
 
 #[test]
@@ -12,16 +12,16 @@ fn a_checkpoint_holds_only_what_changed() {
     assert_eq!(replica.ledger.entries_since_checkpoint(), 100);
     let first = replica.ledger.whole_checkpoint().unwrap();
     assert_eq!(first.applied, (1, 1));
-    let writes = first.to_writes();
-    // meta, journal, 101 balances, 1 block of keys, 1 mark
-    assert_eq!(writes.len(), 105);
+    let writes = writes_of(first);
+    // meta, journal, the balances' header, totals and names, the seed, the table
+    assert_eq!(writes.len(), 7);
     assert!(replica.ledger.begin_checkpoint().is_none(), "one at a time");
     replica.index.commit(writes);
     replica.ledger.finish_checkpoint();
     assert!(replica.ledger.begin_checkpoint().is_none(), "nothing changed");
     replica.append(vec![payment("k3", "A3", 1), payment("n", "A3", 5)]);
-    // meta, journal, 2 balances, 1 block of keys, 1 mark
-    assert_eq!(replica.ledger.whole_checkpoint().unwrap().to_writes().len(), 6);
+    // meta, journal, the balances' header and totals, the table
+    assert_eq!(writes_of(replica.ledger.whole_checkpoint().unwrap()).len(), 5);
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_checkpoint_is_due_by_the_number_of_all_entries() {
     let checkpoint = replica.ledger.whole_checkpoint().unwrap();
     append(&mut replica, 50_000);
     assert!(!replica.ledger.is_checkpoint_due(turn));
-    replica.index.commit(checkpoint.to_writes());
+    replica.index.commit(writes_of(checkpoint));
     replica.ledger.finish_checkpoint();
     assert!(replica.ledger.is_checkpoint_due(turn), "it is due when the other one has ended");
 }
@@ -62,7 +62,7 @@ fn a_node_that_was_replaced_between_two_checkpoints_is_written_once() {
     for incarnation in [7, 0, 8] {
         replica.command(&register(4, incarnation));
     }
-    let writes = replica.ledger.whole_checkpoint().unwrap().to_writes();
+    let writes = writes_of(replica.ledger.whole_checkpoint().unwrap());
     assert!(writes.is_sorted_by(|one, other| one.0 < other.0), "the index takes no key twice");
     replica.index.commit(writes);
     replica.ledger.finish_checkpoint();
@@ -82,7 +82,7 @@ fn keys_and_marks_stay_findable_while_a_checkpoint_is_written() {
     replica.append(vec![payment("a", "AB", 1), payment("b", "AB", 1)]);
     let digest = replica.ledger.digest().unwrap();
     while replica.ledger.fill_checkpoint(&mut checkpoint) {}
-    replica.index.commit(checkpoint.to_writes());
+    replica.index.commit(writes_of(checkpoint));
     assert_eq!(replica.ledger.digest().unwrap(), digest);
     replica.ledger.finish_checkpoint();
     assert_eq!(replica.ledger.digest().unwrap(), digest);
@@ -143,22 +143,13 @@ fn a_damaged_checkpoint_is_refused() {
     replica.command(&register(1, 1));
     replica.checkpoint();
     let pairs = replica.index.pairs();
-    let read_at_restart = pairs.iter().filter(|(key, _)| key[4] != b'P');
-    for (key, value) in read_at_restart {
+    for (key, value) in &pairs {
         let longer = [value.as_slice(), &[0]].concat();
         for damaged in [Some(value[..value.len() - 1].to_vec()), Some(longer), Some(Vec::new())] {
             replica.index.commit(vec![(key.clone(), damaged)]);
             let error = Ledger::restore(0, replica.index.clone()).err();
             assert!(matches!(error, Some(LedgerError::Corrupt(_))), "{key:?}: {error:?}");
         }
-        replica.index.commit(vec![(key.clone(), Some(value.clone()))]);
-    }
-    for (key, value) in pairs.iter().filter(|(key, _)| key[4] == b'P') {
-        replica.index.commit(vec![(key.clone(), Some(value[..value.len() - 1].to_vec()))]);
-        let ledger = Ledger::restore(0, replica.index.clone()).unwrap();
-        let found = [ledger.locate("j", 1).map(drop), ledger.locate("j", 2).map(drop)];
-        let faults = found.iter().filter(|found| found.is_err()).count();
-        assert_eq!(faults, 1, "{key:?}");
         replica.index.commit(vec![(key.clone(), Some(value.clone()))]);
     }
     let meta = pairs.keys().find(|key| key[4] == b'M').unwrap().clone();
@@ -203,7 +194,7 @@ fn a_wrong_balance_shows_in_the_tally_when_its_account_is_used() {
         right.ledger.tally_at(last) == wrong.ledger.tally_at(last)
     };
     assert!(both(&mut right, &mut wrong, "a", "AB"));
-    wrong.checkpoint();
+    super::legacy::restart_with_single_rows(&mut wrong);
     let (key, mut value) = wrong.index.pairs().into_iter().find(|(key, _)| key[4] == b'B').unwrap();
     value[3] ^= 1;
     wrong.index.commit(vec![(key, Some(value))]);

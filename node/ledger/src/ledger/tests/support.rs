@@ -1,7 +1,6 @@
 //! Helpers for tests: an index in memory, a replica with its log, and shortcuts for requests.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -12,12 +11,12 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry, Posting};
 use tercet_storage::folder::SimFolder;
 use tercet_storage::index::{TableOptions, Tables};
-use tercet_storage::table::{Merge, Table, TableId, path_of};
+use tercet_storage::table::{Merge, TableId, path_of};
 
 use crate::epoch::{Epoch, Record};
 use crate::ledger::{
-    Command, IndexFault, KeyIndex, Ledger, LedgerError, NewTable, Outcome, Pair, PreparedCommand,
-    ProposalBuilder, ProposalHeader, Registered,
+    Command, IndexFault, KeyIndex, Ledger, LedgerError, NewTable, Outcome, PreparedCommand, ProposalBuilder,
+    ProposalHeader, Registered,
 };
 
 /// Binds a node id to a directory without any start.
@@ -55,7 +54,8 @@ impl MapIndex {
         self.tables.get_or_init(|| {
             let folder = SimFolder::new(1);
             // Some tables have their filters in memory, and others do not.
-            let options = TableOptions { filter_bytes: 10_000, marks_at_once: 3, ..TableOptions::default() };
+            let options =
+                TableOptions { filter_bytes: 10_000, converted_at_once: 3, ..TableOptions::default() };
             (folder.clone(), tercet_storage::index::Index::in_memory().attach(Arc::new(folder), options))
         })
     }
@@ -70,14 +70,6 @@ impl KeyIndex for MapIndex {
         self.check()?;
         self.gets.fetch_add(1, Ordering::Relaxed);
         Ok(self.pairs.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned())
-    }
-
-    fn floor(&self, prefix: &[u8], key: &[u8]) -> Result<Option<Pair>, IndexFault> {
-        self.check()?;
-        self.gets.fetch_add(1, Ordering::Relaxed);
-        let pairs = self.pairs.lock().unwrap_or_else(PoisonError::into_inner);
-        let range = (Bound::Included(prefix), Bound::Included(key));
-        Ok(pairs.range::<[u8], _>(range).next_back().map(|(key, value)| (key.clone(), value.clone())))
     }
 
     fn scan_prefix(
@@ -169,38 +161,14 @@ impl Replica {
     /// Writes a whole checkpoint.
     pub(super) fn checkpoint(&mut self) {
         if let Some(checkpoint) = self.ledger.whole_checkpoint() {
-            checkpoint.write_table().unwrap();
-            self.index.commit(checkpoint.to_writes());
+            self.index.commit(writes_of(checkpoint));
             self.ledger.finish_checkpoint();
         }
     }
 
-    /// From here on its checkpoints write tables.
-    pub(super) fn raise(&self) {
-        self.index.files().1.allow_writing();
-    }
-
-    /// From here on tables take its facts.
-    pub(super) fn allow_facts(&self) {
-        self.index.files().1.allow_facts();
-    }
-
-    /// Does the next step of the conversion. False: there is none.
-    pub(super) fn convert(&mut self) -> bool {
-        if let Some(writes) = self.ledger.portion_commit() {
-            self.index.commit(writes.clone());
-            self.ledger.finish_portion();
-            return true;
-        }
-        let portion = self.ledger.next_portion();
-        portion.map(|portion| self.ledger.use_portion(portion.write().unwrap())).is_some()
-    }
-
     /// Merges the first and the last table, if there are at least three.
     pub(super) fn merge(&mut self) {
-        let is_listed = |table: &&Table| self.ledger.unlisted_table() != Some(table.info().id);
-        let listed: Vec<Table> = self.ledger.tables().list().iter().filter(is_listed).cloned().collect();
-        let [first, _, .., last] = listed.as_slice() else { return };
+        let [first, _, .., last] = self.ledger.tables().list() else { return };
         let (inputs, infos) = ([first.clone(), last.clone()], [*first.info(), *last.info()]);
         let (files, group, id) = (&self.index.files().1, self.ledger.group(), TableId::merged(&inputs));
         let mut merge = Merge::begin(&inputs, files.folder().clone(), &path_of(group, id), id).unwrap();
@@ -220,6 +188,12 @@ impl Replica {
             }
         }
     }
+}
+
+/// Writes the table of a checkpoint that is filled, and returns its commit.
+pub(super) fn writes_of(checkpoint: crate::ledger::Checkpoint) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    checkpoint.write_table().unwrap();
+    checkpoint.to_writes()
 }
 
 /// The record of a takeover that gives up zone `a`.

@@ -1,4 +1,4 @@
-//! Keys and marks in tables: what a start reads, the conversion, odd keys, and pages that cannot be read.
+//! Keys and marks in tables: what a start reads, odd keys, and pages that cannot be read.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,65 +42,20 @@ fn tags(replica: &Replica) -> Vec<u8> {
 }
 
 #[test]
-fn tables_are_written_only_after_the_raise_and_then_the_index_has_no_key_or_mark() {
-    let (mut old, mut new) = (Replica::with_journal(), Replica::with_journal());
-    new.raise();
-    for replica in [&mut old, &mut new] {
-        grow(replica, 4);
-        replica.merge();
-        replica.restart();
-        assert_finds_all(replica);
-    }
-    assert_eq!((tags(&old), old.index.files().0.paths().len()), (b"BJKMP".to_vec(), 0));
-    assert_eq!((tags(&new), new.index.files().0.paths().len()), (b"BJMT".to_vec(), 3));
-    assert_eq!(old.ledger.digest(), new.ledger.digest());
+fn the_index_has_no_key_or_mark() {
+    let mut new = Replica::with_journal();
+    grow(&mut new, 4);
+    new.merge();
+    new.restart();
+    assert_eq!((tags(&new), new.index.files().0.paths().len()), (b"BJMTb".to_vec(), 3));
     let gets = new.index.gets.load(Ordering::Relaxed);
     assert_finds_all(&new);
     assert_eq!(new.index.gets.load(Ordering::Relaxed), gets, "no lookup asks the index");
 }
 
-/// The process ends after each step in turn: with a table in use that is not listed, and with one that is.
-#[test]
-fn a_conversion_answers_from_both_places_and_can_end_at_any_step() {
-    for stop in 0.. {
-        let mut replica = Replica::with_journal();
-        grow(&mut replica, 3);
-        replica.raise();
-        assert!(
-            replica.ledger.is_converting() && replica.ledger.is_checkpoint_due(CheckpointTurn::default())
-        );
-        assert!(!replica.convert(), "no table is listed before the seed");
-        grow(&mut replica, 1);
-        let digest = replica.ledger.digest();
-        let steps = (0..stop).take_while(|_| replica.convert()).count();
-        if let Some(writes) = replica.ledger.portion_commit() {
-            // Readers see half of a commit.
-            let whole = replica.index.pairs();
-            replica.index.commit(writes[..writes.len() / 2].to_vec());
-            assert_finds_all(&replica);
-            replica.index.commit(whole.into_iter().map(|(key, value)| (key, Some(value))).collect());
-        }
-        assert_finds_all(&replica);
-        replica.restart();
-        assert_finds_all(&replica);
-        assert_eq!(replica.ledger.digest(), digest);
-        while replica.convert() {}
-        replica.restart();
-        assert_finds_all(&replica);
-        assert_eq!((replica.ledger.digest(), tags(&replica)), (digest, b"BJMT".to_vec()));
-        assert!(replica.ledger.is_converted() && replica.ledger.unconverted_keys() == 0);
-        if steps < stop {
-            // Three runs, four portions of three marks and an empty one, each in two steps.
-            assert_eq!(steps, 16);
-            break;
-        }
-    }
-}
-
 #[test]
 fn refusals_make_a_checkpoint_due_although_they_add_no_key() {
     let mut replica = Replica::with_journal();
-    replica.raise();
     let large = |key| tercet_proto::v1::Entry { payload: vec![0; 60_000].into(), ..payment(key, "AB", 1) };
     let mut builder = replica.builder();
     builder.push_prepared(&PreparedCommand::append(&request("none", vec![large("a")])).unwrap());
@@ -117,17 +72,12 @@ fn refusals_make_a_checkpoint_due_although_they_add_no_key() {
 #[test]
 fn a_key_that_looks_like_an_odd_one_is_refused_when_only_tables_have_that() {
     let mut replica = Replica::with_journal();
-    replica.append(vec![payment("before ", "AB", 1)]);
-    replica.checkpoint();
-    replica.restart();
-    replica.raise();
-    for key in ["during ", "after "] {
+    for key in ["one ", "other "] {
         replica.append(vec![payment(key, "AB", 1)]);
         replica.checkpoint();
-        while replica.convert() {}
         replica.restart();
     }
-    for key in ["before", "during", "after"] {
+    for key in ["one", "other"] {
         let command = PreparedCommand::append(&request("j", vec![payment(key, "AB", 1)])).unwrap();
         let screened = NamesInFlight::default().screen(&replica.ledger, &command);
         assert!(
@@ -158,7 +108,6 @@ fn the_rows_of_odd_keys_are_bounded_and_keep_the_newest() {
 #[test]
 fn a_page_that_cannot_be_read_never_means_a_new_key() {
     let mut replica = Replica::with_journal();
-    replica.raise();
     grow(&mut replica, 1);
     let (folder, files) = replica.index.files().clone();
     let path = folder.paths().remove(0);
@@ -186,7 +135,6 @@ fn a_page_that_cannot_be_read_never_means_a_new_key() {
 #[test]
 fn a_key_that_the_filters_have_denied_is_known_once_it_is_in_a_table() {
     let mut replica = Replica::with_journal();
-    replica.raise();
     for _ in 0..3 {
         grow(&mut replica, 1);
         assert_finds_all(&replica);
@@ -200,7 +148,6 @@ fn a_key_that_the_filters_have_denied_is_known_once_it_is_in_a_table() {
 #[test]
 fn a_damaged_list_of_tables_is_refused() {
     let mut replica = Replica::with_journal();
-    replica.raise();
     grow(&mut replica, 1);
     assert_eq!(listed_tables(0, replica.index.as_ref()).unwrap().len(), 1);
     for (key, value) in replica.index.pairs().into_iter().filter(|(key, _)| key[4] == b'T') {

@@ -124,7 +124,7 @@ impl Group {
     }
 
     /// Proposes commands in one proposal, if this node leads `term`. Returns the outcome of each, or none if nothing is proposed.
-    pub(crate) fn propose_together(
+    pub fn propose_together(
         &self,
         term: u64,
         commands: Vec<Arc<PreparedCommand>>,

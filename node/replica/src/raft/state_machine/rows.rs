@@ -35,9 +35,9 @@ pub struct Exported {
 /// Why a group is not exported.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    /// It has applied nothing, is below level 2, or is being converted.
-    #[error("its keys are not all in tables yet")]
-    Unconverted,
+    /// It has applied nothing.
+    #[error("it has no checkpoint yet")]
+    NoCheckpoint,
     /// It has lost a table.
     #[error("its index is lost: {0}")]
     Lost(String),
@@ -54,11 +54,7 @@ pub fn table_name(id: TableId) -> String {
 }
 
 fn ensure_exportable(ledger: &Ledger) -> Result<(), ExportError> {
-    match ledger.tables().lost() {
-        Some(why) => Err(ExportError::Lost(why.to_owned())),
-        None if ledger.is_converting() => Err(ExportError::Unconverted),
-        None => Ok(()),
-    }
+    ledger.tables().lost().map_or(Ok(()), |why| Err(ExportError::Lost(why.to_owned())))
 }
 
 /// Gives a file a second name, in place of any other file.
@@ -74,15 +70,14 @@ impl GroupState {
     /// # Errors
     /// See [`ExportError`]. The caller removes `links`.
     pub fn export(&self, links: &str, row: &mut TakeRow<'_>) -> Result<Exported, ExportError> {
-        let files = self.index.tables().ok_or(ExportError::Unconverted)?;
+        let files = self.index.tables().ok_or(ExportError::NoCheckpoint)?;
         let mut unfinished = self.checkpointing();
         ensure_exportable(&self.ledger())?;
         self.ensure_open()?;
         self.checkpoint_after(&mut unfinished)?;
         let ledger = self.ledger();
         ensure_exportable(&ledger)?;
-        let applied =
-            ledger.checkpointed().filter(|_| ledger.is_converted()).ok_or(ExportError::Unconverted)?;
+        let applied = ledger.checkpointed().ok_or(ExportError::NoCheckpoint)?;
         let tables: Vec<TableInfo> = ledger.tables().list().iter().map(|table| *table.info()).collect();
         drop(ledger);
         for table in &tables {

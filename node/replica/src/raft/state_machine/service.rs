@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::{GroupState, rows};
 use crate::blocking::wait_for;
-use crate::keys::{Allowance, Did, Owner, SledKeys, Tender};
+use crate::keys::{Allowance, Did, Owner, SledKeys, Tender, open_stored};
 use crate::ledger::{Ledger, LedgerError};
 
 /// A replay looks after the tables so many times between two checkpoints that are due by their bytes.
@@ -43,9 +43,7 @@ impl GroupState {
         (index, log): (Arc<Index>, SegmentLog),
         flushed: watch::Receiver<u64>,
     ) -> Result<Arc<Self>, LedgerError> {
-        let keys = Arc::new(SledKeys(index.clone()));
-        let mut ledger =
-            restored.map_or_else(|| Ledger::restore(group, keys.clone()), |ledger| Ok(*ledger))?;
+        let mut ledger = restored.map_or_else(|| open_stored(&index, group), |ledger| Ok(*ledger))?;
         if let Some(files) = index.tables() {
             if let Some(why) = ledger.tables().lost() {
                 files.mark_lost(group, why);
@@ -59,11 +57,8 @@ impl GroupState {
                     return Err(LedgerError::Index("it cannot be rebuilt while a unit is damaged".into()));
                 }
                 tracing::warn!(group, "the group's index is rebuilt from the log");
-                ledger = Ledger::new(group, keys);
+                ledger = Ledger::new(group, Arc::new(SledKeys(index.clone())));
                 rows::clear(&index, &files, group).map_err(|error| LedgerError::Index(error.to_string()))?;
-            }
-            if files.is_writing() {
-                ledger.keep_fates();
             }
             let listed: Vec<_> = ledger.tables().list().iter().map(|table| table.info().id).collect();
             files.remove_all_but(group, &listed);
@@ -152,7 +147,6 @@ impl Replay {
         let allowed = Allowance {
             room: (free.saturating_sub(self.files.options().spare_bytes) / 2).min(self.bytes),
             filter_bytes: self.bytes.saturating_mul(FILTER_BYTES_PER_BYTE),
-            may_convert: false,
         };
         let mut tender = Tender::new(self.files.clone());
         // What fails here is tried again, and is reported when the group runs.

@@ -16,7 +16,7 @@ use crate::replica::Replica;
 /// So many backups can read a group's state side by side. More share their offers, and may have to begin again.
 const READERS: u64 = 8;
 
-/// Answers `Admin.ReadCheckpoint`, without the fields that name the history. The caller has checked the level.
+/// Answers `Admin.ReadCheckpoint`, without the fields that name the history.
 ///
 /// # Errors
 /// GROUP_NOT_FOUND; RECOVERING if this node cannot give it now.

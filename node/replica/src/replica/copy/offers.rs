@@ -20,7 +20,6 @@ use super::export::{Export, NoExport};
 use super::manifest::{Kind, Manifest};
 use super::policy::piece_bytes_max;
 use crate::epoch::{Epoch, Standing};
-use crate::level;
 use crate::raft::codec::decode_vote;
 use crate::raft::group::Group;
 use crate::raft::runtime::run_blocking;
@@ -47,8 +46,6 @@ pub(super) enum Declined {
     Behind,
     #[error("it does not know that a majority shares its state")]
     Unconfirmed,
-    #[error("its keys are not all in tables yet")]
-    Converting,
     #[error("its log is not archived yet")]
     Unarchived,
     #[error("{0}")]
@@ -133,7 +130,7 @@ fn member_of(replica: &Replica) -> Result<Epoch, Declined> {
 }
 
 fn archive_of(replica: &Replica) -> Result<&Arc<Archive>, Declined> {
-    replica.log().archive().filter(|_| replica.archives()).ok_or(Declined::NoArchive)
+    replica.log().archive().filter(|_| replica.topology.is_stored()).ok_or(Declined::NoArchive)
 }
 
 fn asker_of(replica: &Replica, header: Option<&v1::Header>) -> Result<Asker, Refusal> {
@@ -142,16 +139,13 @@ fn asker_of(replica: &Replica, header: Option<&v1::Header>) -> Result<Asker, Ref
         let why = format!("there is no group {group}; this cluster has {}", replica.groups.count());
         return Err(Refusal::new(Reason::GroupNotFound, "header.group", why));
     }
-    if replica.topology.level() < level::SETTLEMENT {
-        replica.ensure_level(level::SETTLEMENT, "header")?;
-    }
     Ok((node, group))
 }
 
 /// Answers `Peer.OfferCopy`. The caller has checked the header, and sets the answer's.
 ///
 /// # Errors
-/// GROUP_NOT_FOUND; LEVEL_REFUSED.
+/// GROUP_NOT_FOUND.
 pub async fn offer(
     replica: &Arc<Replica>,
     request: &v1::OfferCopyRequest,
@@ -188,9 +182,6 @@ fn ensure_fit(replica: &Replica, group: u32, applied_min: u64) -> Result<Arc<Gro
     }
     if running.ensure_undisputed().is_err() || !running.electorate().majority(|node| agree.contains(&node)) {
         return Err(Declined::Unconfirmed);
-    }
-    if running.state().ledger().is_converting() {
-        return Err(Declined::Converting);
     }
     let tail_bytes_max = archive.limits().unit_bytes.saturating_mul(TAIL_UNITS_MAX).max(TAIL_BYTES_ANYWAY);
     // No record takes less than a byte, so this bounds the counting, too.
@@ -274,7 +265,7 @@ fn export(
 /// Answers `Peer.FetchFile`. The caller has checked the header, and sets the answer's.
 ///
 /// # Errors
-/// GROUP_NOT_FOUND; LEVEL_REFUSED.
+/// GROUP_NOT_FOUND.
 pub async fn fetch_file(
     replica: &Arc<Replica>,
     request: &v1::FetchFileRequest,

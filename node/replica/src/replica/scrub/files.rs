@@ -32,7 +32,7 @@ pub(in crate::replica) async fn watch(replica: Arc<Replica>) {
                 }
             }
         }
-        for group in replica.groups.running().iter().filter(|_| replica.archives()) {
+        for group in replica.groups.running().iter() {
             wait_for(|| check_tables(&**archive.folder(), group));
         }
     }

@@ -24,11 +24,11 @@ const OPTIONS: TableOptions = TableOptions {
     filter_bytes: 1 << 20,
     seed: None,
     checkpoint_bytes: 1 << 20,
-    marks_at_once: 3,
+    converted_at_once: 3,
     step_pages: 1,
     spare_bytes: 0,
 };
-const ANYTHING: Allowance = Allowance { room: u64::MAX, filter_bytes: u64::MAX, may_convert: true };
+const ANYTHING: Allowance = Allowance { room: u64::MAX, filter_bytes: u64::MAX };
 
 /// The proposal at a log index: the first creates a journal, and each other one has the payment with the key `k{index}`.
 fn proposal(index: u64) -> bytes::Bytes {
@@ -84,9 +84,7 @@ impl Node {
 
     /// The next process over this one's index.
     fn restart(self, folder: &SimFolder) -> Self {
-        let node = Self::start(&self.index, Arc::new(folder.clone()), OPTIONS);
-        node.files.allow_writing();
-        node
+        Self::start(&self.index, Arc::new(folder.clone()), OPTIONS)
     }
 
     fn next_index(&self) -> u64 {
@@ -148,16 +146,12 @@ fn digest_through(last: u64) -> Hash {
 }
 
 #[test]
-fn a_crash_at_any_step_of_checkpoints_merges_and_a_conversion_loses_nothing() {
+fn a_crash_at_any_step_of_checkpoints_and_merges_loses_nothing() {
     let expected = digest_through(14);
-    for (stop, has_balance_logs) in (0..).flat_map(|stop| [(stop, false), (stop, true)]) {
+    for stop in 0.. {
         let folder = SimFolder::new(stop);
         let mut node = Node::new(&folder);
         node.grow(3).unwrap();
-        node.files.allow_writing();
-        if has_balance_logs {
-            node.files.allow_balance_logs();
-        }
         folder.stop_after(stop);
         let has_ended = node.grow(4).is_ok() && node.tend().is_ok() && !folder.has_stopped();
         node.assert_finds_all();
@@ -171,10 +165,10 @@ fn a_crash_at_any_step_of_checkpoints_merges_and_a_conversion_loses_nothing() {
         node.state.checkpoint().unwrap();
         node.tend().unwrap();
         node.assert_finds_all();
-        assert!(node.state.ledger().is_converted() && node.table_count() < 4);
+        assert!(node.table_count() < 4);
         assert_eq!(node.digest(), expected);
-        if has_ended && has_balance_logs {
-            assert!(stop > 50, "only {stop} steps");
+        if has_ended {
+            assert!(stop > 20, "only {stop} steps");
             break;
         }
     }
@@ -186,7 +180,6 @@ fn a_full_disk_loses_nothing_and_leaves_nothing_behind() {
     let index = Arc::new(Index::open(&dir.path().join("index")).unwrap());
     let mut node = Node::start(&index, Arc::new(folder.clone()), OPTIONS);
     node.grow(1).unwrap();
-    node.files.allow_writing();
     let no_room_for_tables =
         |is_full: bool| folder.set_capacity(is_full.then(|| folder.used_bytes() + 5_000));
     let no_room_for_commits = |is_full: bool| index.leave_free(if is_full { u64::MAX } else { 0 });
@@ -204,23 +197,15 @@ fn a_full_disk_loses_nothing_and_leaves_nothing_behind() {
     }
     let no_room = Allowance { room: 0, ..ANYTHING };
     assert_eq!(node.tender.step(&[&*node.state], no_room).unwrap(), Did::Nothing);
-    while node.state.ledger().portion_commit().is_none() {
-        assert!(node.step().unwrap());
-    }
-    no_room_for_commits(true);
-    assert!(node.tend().is_err());
-    node.assert_finds_all();
-    no_room_for_commits(false);
     node.tend().unwrap();
     node.assert_has_only_listed_files(&folder);
-    assert!(node.state.ledger().is_converted());
     assert_eq!(node.restart(&folder).digest(), digest_through(22));
 }
 
 #[test]
 fn a_group_with_a_bad_table_applies_nothing_and_starts_again_from_an_empty_state() {
     let other = SimFolder::new(2);
-    Node::new(&other).restart(&other).grow(1).unwrap();
+    Node::new(&other).grow(1).unwrap();
     let foreign = other.read(&other.paths()[0]).unwrap();
     type Fault<'f> = &'f dyn Fn(&SimFolder, &str);
     let faults: [Fault<'_>; 4] = [
@@ -233,7 +218,7 @@ fn a_group_with_a_bad_table_applies_nothing_and_starts_again_from_an_empty_state
         // Only the flipped byte needs a running group to be found: here by a merge.
         for is_running in [true, false].into_iter().filter(|is_running| *is_running || number > 0) {
             let folder = SimFolder::new(1);
-            let mut node = Node::new(&folder).restart(&folder);
+            let mut node = Node::new(&folder);
             node.grow(4).unwrap();
             let path = folder.paths().remove(2);
             fault(&folder, &path);
@@ -258,7 +243,7 @@ fn a_group_with_a_bad_table_applies_nothing_and_starts_again_from_an_empty_state
 #[test]
 fn a_start_loads_no_filter_and_the_filters_stay_within_their_cap() {
     let folder = SimFolder::new(1);
-    let node = Node::new(&folder).restart(&folder);
+    let node = Node::new(&folder);
     node.grow(3).unwrap();
     let cap = 2 * node.state.ledger().tables().list()[0].info().filter_bytes();
     let mut node = Node::start(&node.index, Arc::new(folder), TableOptions { filter_bytes: cap, ..OPTIONS });
@@ -278,7 +263,7 @@ fn a_start_loads_no_filter_and_the_filters_stay_within_their_cap() {
 #[test]
 fn a_replay_merges_in_proportion_to_what_it_has_applied_and_can_be_called_off() {
     let folder = SimFolder::new(1);
-    let node = Node::new(&folder).restart(&folder);
+    let node = Node::new(&folder);
     node.grow(4).unwrap();
     let mut replay = Replay::new(&node.state, Box::new(|| false)).unwrap();
     assert!(replay.follow(&node.state, 100).unwrap() && node.table_count() == 4);
@@ -292,7 +277,7 @@ fn a_replay_merges_in_proportion_to_what_it_has_applied_and_can_be_called_off() 
 #[test]
 fn a_closed_state_writes_nothing() {
     let folder = SimFolder::new(1);
-    let mut node = Node::new(&folder).restart(&folder);
+    let mut node = Node::new(&folder);
     node.grow(4).unwrap();
     node.state.close();
     let steps = folder.steps();
@@ -312,11 +297,8 @@ fn exported_rows_and_tables_replace_those_of_another_node_however_often_that_is_
             Ok(())
         })
     };
-    giver.grow(2).unwrap();
-    assert!(matches!(export(&giver), Err(ExportError::Unconverted)), "below level 2");
-    giver.files.allow_writing();
-    giver.grow(1).unwrap();
-    assert!(matches!(export(&giver), Err(ExportError::Unconverted)), "while it converts");
+    assert!(matches!(export(&giver), Err(ExportError::NoCheckpoint)));
+    giver.grow(3).unwrap();
     giver.tend().unwrap();
     giver.apply_through(9).unwrap();
     let exported = export(&giver).unwrap();
@@ -324,7 +306,7 @@ fn exported_rows_and_tables_replace_those_of_another_node_however_often_that_is_
     giver.grow(4).unwrap();
     giver.tend().unwrap();
 
-    let taker = Node::new(&to).restart(&to);
+    let taker = Node::new(&to);
     taker.grow(2).unwrap();
     taker.state.close();
     assert!(replace_rows(&taker.index, 0, rows.clone(), "in").is_err(), "the tables are not there");
@@ -346,7 +328,7 @@ fn exported_rows_and_tables_replace_those_of_another_node_however_often_that_is_
 fn an_offline_ledger_merges_its_tables_and_an_offline_check_names_the_bad_one() {
     let dir = tempfile::tempdir().unwrap();
     let index = Arc::new(Index::open(&dir.path().join("index")).unwrap());
-    index.attach(Arc::new(DirFolder::new(dir.path())), OPTIONS).allow_writing();
+    index.attach(Arc::new(DirFolder::new(dir.path())), OPTIONS);
     let mut ledger = Ledger::new(7, Arc::new(crate::keys::SledKeys(index.clone())));
     for at in 0..=5 {
         ledger.apply(1, at, &proposal(at)).unwrap();

@@ -84,7 +84,7 @@ impl Node {
         let archive = Archive::open(Arc::new(folder.clone()), limits, "1").unwrap();
         log.attach(archive.clone()).unwrap();
         let tables = TableOptions { spare_bytes: 0, ..TableOptions::default() };
-        index.attach(archive.folder().clone(), tables).allow_writing();
+        index.attach(archive.folder().clone(), tables);
         Self { disk, folder, log, driver, now_us: 0, archive, index }
     }
 

@@ -1,0 +1,29 @@
+//! Brings a data directory of levels 1 to 4 to [`OLDEST`], before its groups start.
+//!
+//! Invariants: without room, nothing is changed that keeps the former release from starting; `TOPOLOGY` states the level before the index is
+//! converted, so no older release opens what it cannot read; the index's own stage decides what is converted, whatever `TOPOLOGY` states.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use tercet_storage::index::Index;
+
+use super::ServerError;
+use crate::keys::{Conversions, ConvertError, SledKeys};
+use crate::level::OLDEST;
+use crate::topology_truth::Truth;
+
+/// Does whatever is left of it. Rows that cannot be read are left to the start, which rebuilds such an index.
+pub(super) fn finish(dir: &Path, index: &Arc<Index>, groups: u32) -> Result<(), ServerError> {
+    let failed = |source| ServerError::Migration { dir: dir.to_path_buf(), source };
+    let keys = SledKeys(index.clone());
+    let conversions = Conversions::plan(&keys, 0..groups).map_err(failed)?;
+    if let Some(level) = Truth::raise_stored(dir)? {
+        tracing::info!(dir = %dir.display(), "the data directory is migrated from level {level} to level {OLDEST}");
+    }
+    match conversions.run() {
+        Ok(()) | Err(ConvertError::Unreadable(_)) => Ok(()),
+        // Something else may have filled the disk meanwhile.
+        Err(error) => Err(failed(Conversions::plan(&keys, 0..groups).err().unwrap_or(error))),
+    }
+}
