@@ -20,7 +20,3 @@ pub use tercet_replica::{
 pub use tercet_server::{
     audit, ballast, controller, descriptors, drill, metrics, node, rpc, server, status, telemetry,
 };
-
-// Their paths in commit 0160162.
-pub use tercet_replica::replica::{exposure, groups, regime, repair, scrub};
-pub use tercet_replica::requests::reader;

@@ -28,6 +28,7 @@ use tercet_storage::index::Index;
 use tokio::time::sleep;
 
 use super::archive_plan::ArchivePlan;
+use super::common::Common;
 use super::disk::{Durable, PacedDisk};
 use super::epochs::KeptEpoch;
 use super::folder::{Directory, Noted, WatchedFolder};
@@ -36,10 +37,6 @@ use super::proofs::KeptProofs;
 use super::rot::{self, Reach};
 use failing::Failing;
 pub(super) use image::Image;
-
-// Their paths in commit 0160162.
-pub use super::common::Common;
-pub use super::trace::EPOCH_US;
 
 /// The number of a node's first data directory.
 pub const FIRST_INCARNATION: u64 = 1;

@@ -13,11 +13,9 @@ use tercet_proto::topology::{GroupSettings, Topology};
 
 use super::archive_plan::ArchivePlan;
 use super::fault::Nodes;
+use super::fault::{Fault, FaultKind, NODES, ends, node_id};
 use super::geo::{GeoPlan, TakeoverPlan};
 use super::together;
-
-// Their paths in commit 0160162.
-pub use super::fault::{Fault, FaultKind, NODES, ends, node_id};
 
 /// The most Raft groups of a simulation.
 pub const GROUPS_MAX: u32 = 2;

@@ -13,6 +13,7 @@ use crate::access::Table;
 use crate::alarms::Alarms;
 use crate::audit::Audit;
 use crate::backup_age::BackupAge;
+use crate::clock::now_us;
 use crate::copy_on_write::Overwrites;
 use crate::descriptors::Descriptors;
 use crate::doors::Doors;
@@ -22,9 +23,6 @@ use crate::metrics::Metrics;
 use crate::raft::network::peers::Peers;
 use crate::raft::runtime::{PANICKED, vital};
 use crate::replica::{Replica, Reports};
-
-// Their paths in commit 0160162.
-pub use crate::clock::now_us;
 
 /// A replica with its ports and connections. Dereferences to the replica.
 pub struct Node {

@@ -207,9 +207,6 @@ pub enum ServerError {
 
 pub use {ready::Readiness, stop::Stopped};
 
-// Their paths in commit 0160162.
-pub use crate::replica::geo_policy;
-
 /// A running node.
 pub struct Server {
     node: Arc<Node>,

@@ -18,14 +18,12 @@ use tokio::task::JoinSet;
 
 use crate::doors::{Connection, Doorway, Visitor};
 use crate::epoch;
+use crate::metrics::{Metrics, resident_bytes};
 use crate::node::Node;
 use crate::placement::Class;
 use crate::replica::groups::Standing;
 use crate::room::free_bytes;
 use crate::safety;
-
-// Their paths in commit 0160162.
-pub use crate::metrics::{Metrics, resident_bytes};
 
 fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex};
 
 use super::committer::{Committer, Head, Start};
+use super::finding::{Finding, LostRecord, Verdict};
 use super::housekeeper;
 use super::options::LogOptions;
 use super::payloads::PayloadCipher;
@@ -36,9 +37,6 @@ use crate::types::{GroupId, StoreId};
 use outcome::Resume;
 pub(crate) use outcome::Walked;
 use walk::Walk;
-
-// Their paths in commit 0160162.
-pub use super::finding::{Finding, LostRecord, NamedRecord, RotReason, Verdict};
 
 /// The file with the store's id.
 const STORE_NOTE: &str = "STORE";

@@ -21,9 +21,7 @@ use crate::placement::{
     self, Class, Clocks, GoneBack, Moment, Offset, Placed, Policy, Reading, Readings, Released, Remembered,
     TermStart, Voter, Watermarks,
 };
-
-// Their paths in commit 0160162.
-pub use crate::placement::{Lacking, ProofPart, Release};
+use crate::placement::{Lacking, ProofPart, Release};
 
 /// A reply that waits for its entries to be placed.
 pub type Held = Box<dyn FnOnce(Release) + Send>;

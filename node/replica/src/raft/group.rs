@@ -53,6 +53,7 @@ use super::burden::Burden;
 use super::gate::{Gate, GateParams};
 use super::log_store::LogStore;
 use super::network::NetworkFactory;
+use super::params::GroupParams;
 use super::proposer::{Proposed, Proposer};
 use super::runtime::{self, watch};
 use super::state_machine::{GroupState, StateMachine, watch_flushes};
@@ -63,9 +64,6 @@ use crate::keys::SledKeys;
 use crate::ledger::{CheckpointTurn, Command, Ledger, LedgerError, Outcome, PreparedCommand};
 use crate::placement::{Agreement, Lag, Watermarks};
 use crate::proof::{Proof, ProofGate};
-
-// Their paths in commit 0160162.
-pub use super::params::GroupParams;
 
 /// Maximum number of entries in one append request. The log store bounds its bytes.
 const ENTRIES_PER_REQUEST_MAX: u64 = 256;

@@ -30,9 +30,6 @@ use crate::ledger::{Outcome, PreparedCommand, ProposalBuilder, ProposalHeader, S
 use crate::placement::{Class, Release};
 use crate::room::DiskRoom;
 
-// Their paths in commit 0160162.
-pub use crate::clock::Clock;
-
 /// A proposal is closed when it has reached this size.
 const PROPOSAL_BYTES_MAX: usize = 1 << 20;
 /// Proposals in flight: one is flushed and replicated, the next one is on its way there, the others queue in the log.

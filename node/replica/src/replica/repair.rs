@@ -31,9 +31,6 @@ use super::groups::{Quarantine, Standing};
 use crate::keys::lost_tables;
 use crate::raft::vote_after_loss;
 
-// Their paths in commit 0160162.
-pub use super::is_held_back;
-
 /// Pause before the voters are asked again.
 const PAUSE: Duration = Duration::from_millis(300);
 /// Stands for the unknown term of an entry that is kept.

@@ -30,7 +30,8 @@ pub(super) async fn to(client: &Client, level: u16) -> Result<(), Failure> {
                     notice(&format!("tercet: the cluster is raised to level {level}"));
                     return Ok(());
                 }
-                Err(error) if may_wait && error.refusal().is_some_and(|it| it.reason == Reason::LevelRefused) => {}
+                Err(error)
+                    if may_wait && error.refusal().is_some_and(|it| it.reason == Reason::LevelRefused) => {}
                 Err(error) => return Err(error.into()),
             }
         }

@@ -20,13 +20,11 @@ use tonic::transport::Channel;
 use super::lane::{Lane, Lanes, Traffic};
 use super::line::{Line, Tls};
 use super::link::AppendLink;
+use super::pieces::MESSAGE_BYTES_MAX;
 use super::way::Way;
 use crate::access::Table;
 use crate::epoch::Relation;
 use crate::identity::Identity;
-
-// Their paths in commit 0160162.
-pub use super::pieces::MESSAGE_BYTES_MAX;
 
 /// The topology has no such node.
 #[derive(Debug, thiserror::Error)]

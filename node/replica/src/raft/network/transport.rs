@@ -10,14 +10,12 @@ use prost::Message;
 use tercet_proto::v1;
 use tokio::time::timeout;
 
+use super::carrier::Carrier;
 use super::lane::Traffic;
 use super::link::AppendLink;
 use super::peers::Peers;
 use super::pieces::{Gathering, Piece};
-
-// Their paths in commit 0160162.
-pub use super::carrier::{CarriedAnswers, Carrier};
-pub use super::way::Way;
+use super::way::Way;
 
 /// A node's connection to all others.
 #[derive(Clone)]
