@@ -70,7 +70,6 @@ use serde::Serialize;
 use crate::history::{Call, Class, FinalLog, History, Outcome};
 use evidence::Evidence;
 
-#[doc(hidden)]
 pub use coverage::Checked;
 pub use salvaged::{Salvaged, check_salvaged};
 

@@ -3,5 +3,4 @@
 pub mod loop_disk;
 pub mod packets;
 pub mod process;
-#[doc(hidden)]
 pub mod slow_flush;

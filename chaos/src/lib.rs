@@ -32,7 +32,6 @@ pub mod namespace;
 pub mod output;
 pub mod probe;
 pub mod report;
-#[doc(hidden)]
 pub mod results;
 pub mod run;
 pub mod scenario;

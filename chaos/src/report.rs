@@ -273,7 +273,6 @@ fn classes(judgement: &Judgement) -> String {
 }
 
 /// A report with the amount of evidence behind it, as `report.json` has it.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct CheckedReport {
     #[serde(flatten)]

@@ -40,7 +40,6 @@ pub struct Scenario {
     pub cluster: ClusterPlan,
     /// `[flush_delay]`, by node: how much longer each flush of its log takes, during the whole run; needs strace.
     #[serde(default)]
-    #[doc(hidden)]
     pub flush_delay: BTreeMap<String, Span>,
     /// `[workload]`
     #[serde(default)]

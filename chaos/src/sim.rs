@@ -49,7 +49,6 @@ pub mod rejoin;
 pub mod rot;
 mod safe_reader;
 mod second_loss;
-#[doc(hidden)]
 pub mod sequences;
 pub mod standing;
 pub mod takeover;

@@ -45,11 +45,9 @@ pub use check::{UnitCheck, verify_unit};
 pub use error::{ArchiveError, UnitError};
 pub use head::{Head, Start};
 pub use head_file::HeadFile;
-#[doc(hidden)]
 pub use inherit::{inherit, inherited, with_holes};
 pub use job::{Progress, UnitJob};
 pub use offload::{Checked, Offload};
-#[doc(hidden)]
 pub use remains::Remains;
 pub use scrub::{Scrubbed, UnitScrub};
 pub use source::{InFolder, Source};

@@ -67,7 +67,6 @@ pub trait Folder: Send + Sync {
     }
 
     /// Says that these bytes will soon be read, and does not wait for them.
-    #[doc(hidden)]
     fn will_read(&self, _path: &str, _ranges: &[std::ops::Range<u64>]) {}
 
     /// Reads a file from its beginning, from the disk and not from the page cache. Only a folder in memory may keep this default.

@@ -377,7 +377,6 @@ impl SegmentLog {
     }
 
     /// How long a flush takes at present: the median of the last three.
-    #[doc(hidden)]
     pub fn flush_time(&self) -> std::time::Duration {
         std::time::Duration::from_micros(self.0.shared.lock().counters.recent_us())
     }

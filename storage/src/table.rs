@@ -93,7 +93,6 @@ impl Table {
     }
 
     /// The same with only so many words of each block, from 1 to [`FILTER_WORDS`]. Each takes an equal part of the memory.
-    #[doc(hidden)]
     pub fn load_filter_words(&self, words: usize) -> FilterLoader {
         FilterLoader::new(self.file.clone(), self.info().keys, words)
     }
@@ -145,7 +144,6 @@ impl Table {
 }
 
 /// Whether these bytes are whole pages of a table with their right checksums, from the page `first` on.
-#[doc(hidden)]
 pub fn are_pages_intact(id: TableId, first: u64, bytes: &[u8]) -> bool {
     let (pages, rest) = bytes.as_chunks();
     rest.is_empty() && (first..).zip(pages).all(|(number, page)| page::decode(id.0, number, page).is_ok())

@@ -46,7 +46,6 @@ pub struct SimArgs {
 }
 
 /// `tercet-chaos clearing` and `recovery`
-#[doc(hidden)]
 #[derive(Debug, clap::Args)]
 pub struct ClearingArgs {
     /// The seeds to run: `A..B`, without B; or one seed
@@ -234,7 +233,6 @@ pub fn sim(args: &SimArgs) -> Result<Verdict> {
 ///
 /// # Errors
 /// The harness could not do its work.
-#[doc(hidden)]
 pub fn clearing(args: &ClearingArgs) -> Result<Verdict> {
     run_stories(args, house::run)
 }
@@ -243,7 +241,6 @@ pub fn clearing(args: &ClearingArgs) -> Result<Verdict> {
 ///
 /// # Errors
 /// The harness could not do its work.
-#[doc(hidden)]
 pub fn recovery(args: &ClearingArgs) -> Result<Verdict> {
     run_stories(args, recovery::run)
 }

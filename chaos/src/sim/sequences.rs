@@ -61,7 +61,6 @@ const SHOWN: usize = 20;
 const DAY_US: i64 = 86_400 * 1_000_000;
 
 /// `tercet-chaos sequences`
-#[doc(hidden)]
 #[derive(Debug, clap::Args)]
 pub struct SequencesArgs {
     /// Runs every sequence of up to this many events
@@ -216,7 +215,6 @@ fn on_replicas(sequences: &[Sequence], folder: &Path) -> Result<Vec<Played>> {
 ///
 /// # Errors
 /// The harness could not do its work.
-#[doc(hidden)]
 pub fn sequences(args: &SequencesArgs) -> Result<Verdict> {
     let begun = Instant::now();
     let deadline = args.minutes.map(|minutes| begun + Duration::from_secs(minutes.saturating_mul(60)));

@@ -2,10 +2,8 @@
 //! the network between them, their certificates, the ownership of output files, and a naive model of the ledger.
 
 pub mod child;
-#[doc(hidden)]
 pub mod launcher;
 pub mod oracle;
-#[doc(hidden)]
 pub mod owned;
 pub mod pki;
 pub mod program;

@@ -100,7 +100,6 @@ impl Network {
     }
 
     /// Like [`Network::proxy`], for an address of the node with the id `to` as a topology has it.
-    #[doc(hidden)]
     pub async fn proxy_to_node(
         &mut self,
         from: Endpoint,

@@ -238,7 +238,6 @@ impl Checkpoint {
     }
 }
 
-#[doc(hidden)]
 impl Repository {
     /// The checkpoints that were taken of a group in an epoch, oldest first.
     pub fn checkpoints(&self, epoch: EpochName, group: GroupId) -> Result<Vec<CheckpointName>> {

@@ -17,19 +17,16 @@ pub fn correction_us(others_us: &[i64]) -> i64 {
 
 impl Point {
     /// When its round began. Its name is later if the point before it was dated ahead.
-    #[doc(hidden)]
     pub fn time_us(&self) -> i64 {
         self.agreed_us.unwrap_or(self.name.time_us)
     }
 
     /// Whether that time was taken from several clocks.
-    #[doc(hidden)]
     pub fn is_time_agreed(&self) -> bool {
         self.agreed_us.is_some()
     }
 
     /// Whether that time has not come yet, so that it or `now_us` is wrong.
-    #[doc(hidden)]
     pub fn is_dated_after(&self, now_us: i64) -> bool {
         self.time_us() > now_us.saturating_add(TOLERANCE_US)
     }

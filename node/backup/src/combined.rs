@@ -68,7 +68,6 @@ impl Backend for Union {
 
 impl Store {
     /// These stores as one that can only be read, under the first one's URL.
-    #[doc(hidden)]
     pub fn union(stores: &[Self]) -> Self {
         match stores {
             [only] => only.clone(),
@@ -86,7 +85,6 @@ pub(crate) struct Spliced {
 
 impl Repository {
     /// Opens a backup for a restore, which then reads around damage wherever these stores hold the same records elsewhere.
-    #[doc(hidden)]
     pub fn combine(stores: &[Store], cluster: ClusterId, wrappers: &WrappingKeys) -> Result<Self> {
         let (mut keys, mut damaged) = (BTreeMap::new(), None);
         for store in stores {
@@ -107,7 +105,6 @@ impl Repository {
     }
 
     /// The damage that reads have met so far, and have gone around.
-    #[doc(hidden)]
     pub fn bypassed(&self) -> Vec<Damage> {
         lock(&self.bypassed).iter().cloned().collect()
     }

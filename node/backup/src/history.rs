@@ -59,7 +59,6 @@ impl Log for StoredLog<'_> {
     }
 }
 
-#[doc(hidden)]
 impl Repository {
     /// A record of a point's group at which `log` has another history. `None`: `log` continues the point. Records that either side has
     /// lost end the comparison, after the newest unit and the last record were found equal.

@@ -21,7 +21,6 @@ fn mark_of(group: GroupId, unit: &Unit) -> String {
     unit.name(group).replacen("units", "holes", 1)
 }
 
-#[doc(hidden)]
 impl Repository {
     /// The units of a group that may have holes, of all histories.
     pub(crate) fn marked_units(&self, group: GroupId) -> Result<Vec<Unit>> {

@@ -69,7 +69,6 @@ impl Repository {
     }
 
     /// Each of the operator's keys that the backup names, and whether it alone opens every point.
-    #[doc(hidden)]
     pub fn judge_keys(&self) -> Result<BTreeMap<KeyId, bool>> {
         Ok(self.keyring()?.judged(self.wrappers.available()))
     }

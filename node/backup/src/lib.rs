@@ -43,26 +43,20 @@ mod usage;
 mod verify;
 mod writer;
 
-#[doc(hidden)]
 pub use checkpoint::{Checkpoint, CheckpointName, Lent, Part, Piecewise, Size, StateFile, is_due};
-#[doc(hidden)]
 pub use clock::correction_us;
 pub use copier::Written;
 pub use error::{BackupError, Damage, Fault};
 pub use keys::{Rewrapped, rewrap};
-#[doc(hidden)]
 pub use live::Offloaded;
 pub use live::{Log, View};
-#[doc(hidden)]
 pub use name::name_records;
 pub use name::{ClusterId, EpochName, NameError, PointName, Unit};
 pub use offload::{Backups, Whose};
-#[doc(hidden)]
 pub use point::Holes;
 pub use point::{GroupPoint, Point, Tail};
 pub use prune::Pruned;
 pub use records::Records;
-#[doc(hidden)]
 pub use reports::{Report, Reports, Standing, StoreRequest};
 pub use repository::{Fetched, Plain, Remote, Repository, now_us};
 pub use store::{Settings, Store};

@@ -46,12 +46,10 @@ pub trait Log {
     /// Some records from `first` on, at least one, and none after `last`.
     fn read(&mut self, group: GroupId, first: u64, last: u64) -> Result<Vec<LogRecord>>;
     /// The bytes of a unit of which every node has lost some records. `None`: no node has it so.
-    #[doc(hidden)]
     fn unit_with_holes(&mut self, _group: GroupId, _unit: &Unit) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
     /// The units of which the backups may hold the only copies.
-    #[doc(hidden)]
     fn offloaded(&self, _group: GroupId) -> Offloaded {
         Offloaded::default()
     }

@@ -14,7 +14,6 @@ use crate::point::{Piece, Point};
 use crate::records::Follow;
 use crate::repository::{Plain, Repository};
 
-#[doc(hidden)]
 impl Repository {
     fn unread(&self, piece: &Piece, error: UnitError) -> BackupError {
         match error {

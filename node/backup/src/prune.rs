@@ -41,7 +41,6 @@ impl Repository {
 
     /// Like [`Self::prune`], for the points that are older than `keep_us` both by this clock and by the time of the newest point. It also
     /// returns the checkpoints that it has deleted.
-    #[doc(hidden)]
     pub fn prune_keeping(&self, keep_us: i64, now_us: i64, is_dry_run: bool) -> Result<(Pruned, Amount)> {
         let newest = self.epochs()?.pop().map(|epoch| self.newest_good_point(epoch)).transpose()?;
         let newest_us = newest.and_then(|(point, _)| point).map(|point| point.time_us());

@@ -26,7 +26,6 @@ fn cover(tails: &[(u64, u64)], mut next: u64) -> Vec<(u64, u64)> {
 
 impl Repository {
     /// The epochs that have points or tails, in ascending order. A backup of only units has no takeover that is known.
-    #[doc(hidden)]
     pub fn known_epochs(&self) -> Result<Vec<EpochName>> {
         let mut all = self.epochs()?;
         all.extend(self.epochs_without_point()?);
@@ -39,7 +38,6 @@ impl Repository {
 
     /// A point with all that the objects of an epoch hold. Its time, its cluster's name and each group's last term and tally are left
     /// empty: only a replay finds them.
-    #[doc(hidden)]
     pub fn rebuild_point(&self, epoch: EpochName) -> Result<Point> {
         let mut numbers = self.groups_of("units")?;
         numbers.extend(self.groups_of(&format!("tails/{epoch}"))?);

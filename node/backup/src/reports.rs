@@ -142,7 +142,6 @@ impl Reports {
 
 impl Repository {
     /// Whether the store lacks a point that was reported of it, and has no later one. `newest` has each epoch's newest point.
-    #[doc(hidden)]
     pub fn is_set_back(&self, newest: &[Point], present: EpochName, reported_us: i64) -> Result<bool> {
         // Names ascend only within an epoch, and a report may be from before a takeover.
         for PointName { epoch, time_us } in newest.iter().map(|point| point.name) {

@@ -45,7 +45,6 @@ pub struct Verified {
     /// The records beyond the newest point of all. A round is under way or was interrupted, or its point is lost.
     pub unnamed_records: u64,
     /// The records that are lost on every node, and that those points lack.
-    #[doc(hidden)]
     pub holes: Vec<Holes>,
     /// The objects of the checkpoints that cannot be restored from.
     pub(crate) broken: Vec<String>,

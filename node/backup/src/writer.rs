@@ -96,7 +96,6 @@ impl Writer {
     }
 
     /// The last round's damage that a new checkpoint would end.
-    #[doc(hidden)]
     pub fn unbridged(&self) -> &[Damage] {
         &self.unbridged
     }
@@ -109,14 +108,12 @@ impl Writer {
     }
 
     /// States that the time of each view is that of several clocks, so that the points say so.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_agreed_time(self) -> Self {
         Self { is_time_agreed: true, ..self }
     }
 
     /// With `true`, it writes only into a store that already holds the cluster's backup.
-    #[doc(hidden)]
     #[must_use]
     pub fn needing_existing(self, needs_existing: bool) -> Self {
         Self { needs_existing, ..self }
@@ -124,20 +121,17 @@ impl Writer {
 
     /// With `true`, a damaged or missing object of an offloaded unit is replaced by the nodes' unit with holes. Otherwise it is
     /// reported as damage, because an operator may still be able to put it back.
-    #[doc(hidden)]
     #[must_use]
     pub fn giving_up_offloaded(self, may_give_up_offloaded: bool) -> Self {
         Self { may_give_up_offloaded, ..self }
     }
 
     /// How often it has found its store empty, and has begun to fill it again.
-    #[doc(hidden)]
     pub fn refills(&self) -> u64 {
         self.refills
     }
 
     /// Names the backup of the cluster that this one was restored from. Its keys then open a new backup, too.
-    #[doc(hidden)]
     pub fn succeed(&mut self, predecessor: &Repository) -> Result<()> {
         self.keyring = predecessor.keyring()?;
         Ok(())

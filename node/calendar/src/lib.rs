@@ -4,8 +4,6 @@
 //! Invariants: nothing is known of a day outside the calendar's validity, and nothing is guessed; no clock is read here; a time of day
 //! happens exactly once on every date, also when clocks change. Moments are seconds since 1970, UTC.
 
-#![doc(hidden)]
-
 mod file;
 #[cfg(test)]
 mod tests;

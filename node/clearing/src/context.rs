@@ -60,7 +60,6 @@ pub trait Journals: Send + Sync {
 
 impl dyn Journals + '_ {
     /// All declared accounts of a journal.
-    #[doc(hidden)]
     pub async fn accounts(&self, journal: &str) -> Result<Vec<v1::Account>, ClientError> {
         let mut request = v1::ListAccountsRequest {
             journal: journal.to_owned(),
@@ -79,7 +78,6 @@ impl dyn Journals + '_ {
     }
 
     /// All positions of a closed session, as one page.
-    #[doc(hidden)]
     pub async fn positions(
         &self,
         journal: &str,

@@ -6,41 +6,34 @@
 //!
 //! Invariant: nothing here prints, reads the wall clock, or depends on a random order.
 
-#[doc(hidden)]
 pub mod amounts;
 mod context;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod deliver;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod ends;
 mod failure;
-#[doc(hidden)]
 pub mod geo;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod holds;
-#[doc(hidden)]
 pub mod house;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod import;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod once;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod overrides;
-#[doc(hidden)]
 pub mod participants;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod reservations;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod schedule;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod settle;
-#[doc(hidden)]
 pub mod text;
-#[doc(hidden)]
 pub mod typed;
 
 pub use context::{Context, Host, Journals, Progress, Reply, Work};
-#[doc(hidden)]
 pub use failure::closed_local_port;
 pub use failure::{Failure, FailureKind, describe_refusal};
 pub use tercet_ledger::records;

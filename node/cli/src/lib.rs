@@ -28,13 +28,10 @@ use futures::future::LocalBoxFuture;
 pub use clearing::day::seal;
 use clearing::{calendar, day, deliver, import, pack, prove, reconcile, statement};
 pub use clearing::{positions, settle};
-#[doc(hidden)]
 pub use cluster::health::UNKNOWN as HEALTH_UNKNOWN;
-#[doc(hidden)]
 pub use cluster::topology::zone_and_site_losses;
 pub use cluster::{console, status, verify};
 use cluster::{health, level, member, policy, switchover, topology, transfer};
-#[doc(hidden)]
 pub use common::connect::parse_timeout;
 pub use common::{exit, offload_args, output, sample};
 use exit::Failure;
@@ -54,7 +51,6 @@ pub enum Verb {
     #[command(subcommand)]
     Topology(topology::TopologyCommand),
     /// Says whether payments are safe, with exit codes for monitors
-    #[doc(hidden)]
     Health(health::HealthArgs),
     /// Shows every node of the cluster
     Status(status::StatusArgs),
@@ -64,7 +60,6 @@ pub enum Verb {
     #[command(subcommand)]
     Journal(journal::JournalCommand),
     /// Books one payment from one account to another
-    #[doc(hidden)]
     Pay(pay::PayArgs),
     /// Appends entries from NDJSON
     Append(append::AppendArgs),

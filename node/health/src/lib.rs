@@ -11,7 +11,6 @@
 //! Invariants: [`Safety::of`] is a pure function of the nodes' statuses; a class needs what the
 //! placement gate demands, by the gate's own function; of several groups the worst counts; what the leader hears counts, not what the
 //! observer reaches; a forecast counts only voters that have caught up.
-#![doc(hidden)]
 
 mod confirm;
 mod group;

@@ -21,7 +21,6 @@ use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 pub use amount::minor_units;
 pub use fault::{Fault, FaultCode};
-#[doc(hidden)]
 pub use particulars::{Chain, GroupReturn, Header, OtherMessage, Particulars};
 use values::{Field, Rows, Values};
 

@@ -9,7 +9,6 @@ mod envelope;
 mod error;
 mod layout;
 mod scan;
-#[doc(hidden)]
 pub mod statement;
 #[cfg(test)]
 mod tests;
@@ -115,7 +114,6 @@ pub fn read_xml(bytes: Vec<u8>) -> Result<Vec<Message>, FileError> {
 ///
 /// # Errors
 /// See [`Cause`].
-#[doc(hidden)]
 pub fn read_contents(bytes: Vec<u8>) -> Result<(Vec<Message>, Vec<OtherMessage>), FileError> {
     let Contents { messages, others, found } = contents(bytes)?;
     if messages.is_empty() && !others.iter().any(|other| other.is_report) {

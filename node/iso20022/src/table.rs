@@ -47,7 +47,6 @@ pub use options::{DateOrder, DecimalMark, Encoding, OptionError, Options};
 pub use package::MAX_XLSX_BYTES;
 pub use payments::{PAYMENT_COLUMNS, Payment, Payments};
 pub use rows::{Row, Table};
-#[doc(hidden)]
 pub use warning::Warning;
 
 /// The largest CSV file.
@@ -70,7 +69,6 @@ pub fn read_payments(
 ///
 /// # Errors
 /// As [`read_payments`].
-#[doc(hidden)]
 pub fn read_whole_payments(
     file: &[u8],
     options: &Options,

@@ -8,7 +8,6 @@ pub mod camt053;
 pub mod camt054;
 pub mod csv;
 pub mod file;
-#[doc(hidden)]
 pub mod forward;
 pub mod pacs002;
 pub mod pacs009;

@@ -25,7 +25,6 @@
 //! Invariants: a table always leaves somebody who may replace it, and enough people for every approval; whoever replaces it can neither append
 //! nor audit nor read the log; a name or pattern matches exactly, or by its beginning if it ends with `*`.
 
-#[doc(hidden)]
 pub mod unmatched;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,7 +209,6 @@ pub struct Table {
 
 /// The line that lets a table replace version `follows` even if payments stop. It is a comment, so that every version reads the table and
 /// approvers sign it. It names the version, so that it forces no later table.
-#[doc(hidden)]
 #[must_use]
 pub fn forcing_line(follows: u64) -> String {
     format!("# This table replaces version {follows} even if payments stop.\n")
@@ -226,7 +224,6 @@ impl Table {
     }
 
     /// The certificates that this table denies, and that `other` does not.
-    #[doc(hidden)]
     #[must_use]
     pub fn denied_beyond(&self, other: &Self) -> Vec<&str> {
         self.denied
@@ -353,7 +350,6 @@ impl Table {
     }
 
     /// Whether any certificate of this name is denied.
-    #[doc(hidden)]
     #[must_use]
     pub fn denies_some_of(&self, who: &Who) -> bool {
         self.denied.iter().any(|denied| denied.who == who.to_string())

@@ -35,7 +35,6 @@ const NONCE_CHARS: usize = 32;
 /// The largest file. With the signatures it fits into an entry of the audit.
 pub const ASKED_BYTES_MAX: usize = 44 << 10;
 /// The most calls in it: a member of so many groups.
-#[doc(hidden)]
 pub const CALLS_MAX: usize = 256;
 /// In the metadata of a refusal: the operation by which this approved call was made before.
 pub const DONE: &str = "done";
@@ -72,7 +71,6 @@ impl Call {
     }
 
     /// The form in which one line of an approval covers this change of a member once in each group. None: it is another call.
-    #[doc(hidden)]
     #[must_use]
     pub fn in_every_group(&self) -> Option<Self> {
         let mut request = self.request.as_object().filter(|_| self.call == "ChangeMember")?.clone();

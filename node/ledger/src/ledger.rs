@@ -108,22 +108,18 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::{may_follow, may_revise};
 use tercet_proto::v1::HashAlgorithm;
 
-#[doc(hidden)]
 pub use abandoned::{describe_history, history_id};
 pub use access::AccessText;
 pub use accounts::Account;
 pub use append::EntryOutcome;
-#[doc(hidden)]
 pub use balances::{Available, AvailablePage};
 pub use balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
 pub use checkpoint::Checkpoint;
-#[doc(hidden)]
 pub use command::HeldReturn;
 pub use command::{
     AppendView, Command, CommandView, Commands, Entries, PROPOSAL_VERSION, PreparedCommand, ProposalBuilder,
     ProposalHeader, ProposalView,
 };
-#[doc(hidden)]
 pub use conditions::UnknownName;
 pub use day_builder::DayBuilder;
 pub use day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};
@@ -131,12 +127,10 @@ pub use days::{Booking, PositionRow, Session, SessionRecord};
 pub use journal::{Head, JOURNALS_AT_ONCE, Journal};
 pub use legacy::{Conversion, ConversionError, Unconverted, needs_conversion};
 pub use lookalikes::{NamesInFlight, Screened};
-#[doc(hidden)]
 pub use marks::IndexedEntries;
 pub use marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
 pub use names::{Name, NameKind, names_of};
 pub use operations::{Operation, Operations, Preference};
-#[doc(hidden)]
 pub use outlook::Opening;
 pub use policies::{Policies, Ruling};
 pub use rebirth::Rebirth;
@@ -145,12 +139,9 @@ pub use reversals::Undone;
 pub use seals::Seal;
 pub use store::{IndexFault, KeyIndex, LedgerError, Pair};
 pub use tables::{NewTable, TableSet, listed_table, listed_tables};
-#[doc(hidden)]
 pub use timed_holds::{DueHolds, HoldSurvey, TimedHolds};
-#[doc(hidden)]
 pub use timeouts::TimeoutPeriod;
 pub use turn::CheckpointTurn;
-#[doc(hidden)]
 pub use wording::RefusedEntry;
 
 use abandoned::Abandoned;
@@ -784,7 +775,6 @@ impl Ledger {
     }
 
     /// Whether any journal was created or has changed after this log index.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_changed_after(&self, log_index: u64) -> bool {
         self.journals.iter().any(|journal| journal.changed_index > log_index)
@@ -878,7 +868,6 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    #[doc(hidden)]
     pub fn session_header(&self, journal: &str, number: u32) -> Result<Option<Session>, LedgerError> {
         self.ensure_whole()?;
         self.journal(journal).map_or(Ok(None), |journal| journal.session_header(number, &self.keys))
@@ -969,7 +958,6 @@ impl Ledger {
     }
 
     /// Group 0: whether a node has had an encrypted data directory, and its operator has not chosen a plain one since.
-    #[doc(hidden)]
     #[must_use]
     pub fn expects_encryption(&self, node_id: u64) -> bool {
         self.catalog.encrypted.contains(&node_id)

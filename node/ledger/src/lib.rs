@@ -13,17 +13,16 @@
 pub mod access;
 pub mod approval;
 pub mod audit;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod doubts;
 pub mod epoch;
 pub mod ledger;
 pub mod level;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod likeness;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod old_ends;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod payment;
 pub mod placement;
-#[doc(hidden)]
 pub mod records;

@@ -51,7 +51,6 @@ pub use gate::{
 };
 pub use lag::Lag;
 pub use leadership::{Candidate, LeadershipPolicy, better_leader, refuge};
-#[doc(hidden)]
 pub use links::electable;
 pub use membership::{
     Weaker, bears_any_zone, fatal_zones, geo_sites, held_in_its_site_without, keeps_majority, keeps_placement,

@@ -6,15 +6,15 @@
 //!
 //! Invariant: nothing here prints, opens a file, or reads the wall clock.
 
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod abandoned;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod control;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod error;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod guide;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod salvage;
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod salvaged;

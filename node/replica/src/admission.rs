@@ -13,7 +13,6 @@ use tercet_proto::refusal::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// From this size on, a request is large: a batch of about a hundred payments.
-#[doc(hidden)]
 pub const LARGE_BYTES: usize = 32 << 10;
 
 /// Limits the requests in work.

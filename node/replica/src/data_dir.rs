@@ -87,7 +87,6 @@ pub fn prepare(dir: &Path) -> Result<(), DataDirError> {
 ///
 /// # Errors
 /// Those of [`prepare`].
-#[doc(hidden)]
 pub fn prepare_for(dir: &Path, user: Option<Owner>) -> Result<(), DataDirError> {
     let failed = |operation, path: &Path| {
         let path = path.to_path_buf();

@@ -42,7 +42,6 @@ use tercet_storage::{StoreId, files};
 pub use self::error::IdentityError;
 use self::fencing::Fencing;
 use self::file::NodeFile;
-#[doc(hidden)]
 pub use self::offline::check_node_file;
 pub use self::offline::{Resting, epoch_of, finish_set_aside, restore_epoch, set_aside};
 use self::parts::{FoundLog, GoesOn, Noted, Traces, judge_log, judge_without_node};

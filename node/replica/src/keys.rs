@@ -16,7 +16,6 @@ use std::sync::Arc;
 use tercet_storage::index::{Index, IndexError, Tables};
 
 pub use self::check::{TablesChecked, check_tables};
-#[doc(hidden)]
 pub use self::check::{copy_index, read_index};
 pub(crate) use self::filters::bytes_of as filter_bytes_of;
 pub use self::legacy::{Conversions, ConvertError, open_stored};

@@ -40,7 +40,6 @@ pub mod room;
 pub mod stderr;
 pub mod succession;
 pub mod topology_truth;
-#[doc(hidden)]
 pub mod turns;
 
 use tercet_ledger::{access, ledger, placement};

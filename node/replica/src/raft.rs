@@ -3,7 +3,6 @@
 //! Invariants: no `openraft` type leaves this module; everything stored or sent is encoded by `codec`, never by a library's serde;
 //! openraft's callbacks run only when the bytes are on stable media; a restarted leader leads again only after an election.
 
-#[doc(hidden)]
 pub mod apply_time;
 pub(crate) mod burden;
 pub mod codec;
@@ -27,6 +26,5 @@ pub use codec::vote_after_loss;
 
 /// These modules of openraft log an error for each call or heartbeat that meets a stopped group, as some do at every clean stop. Calls
 /// also return their error, and other modules log why a group has failed. A filter that names openraft turns them on again.
-#[doc(hidden)]
 pub const QUIET_MODULES: [&str; 2] = ["openraft::raft=off", "openraft::core::heartbeat=off"];
 mod workload;

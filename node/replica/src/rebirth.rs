@@ -29,7 +29,6 @@ use tercet_storage::folder::DirFolder;
 use tercet_storage::index::{Index, TableOptions};
 use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
 
-#[doc(hidden)]
 pub use self::inherit::{Bequest, Heir};
 use self::units::{Fault, Units};
 use crate::access::Table;
@@ -197,13 +196,11 @@ impl Builder {
     }
 
     /// Notes that the restore drops entries on purpose, so that salvage does not book them again by itself.
-    #[doc(hidden)]
     pub const fn set_has_target(&mut self, has_target: bool) {
         self.has_target = has_target;
     }
 
     /// What writes the files of a checkpoint.
-    #[doc(hidden)]
     #[must_use]
     pub fn heir(&self) -> Heir {
         self.heir.clone()
@@ -214,7 +211,6 @@ impl Builder {
     ///
     /// # Errors
     /// See [`BuildError`].
-    #[doc(hidden)]
     pub fn resume(&mut self, group: u32, rows: &[u8]) -> Result<(), BuildError> {
         let missing = || BuildError::Input(format!("the topology has no group {group}"));
         let ledger = self.ledgers.get_mut(group as usize).ok_or_else(missing)?;
@@ -306,7 +302,6 @@ impl Builder {
 ///
 /// # Errors
 /// The rows are malformed, a table is not the listed one, or the disk fails.
-#[doc(hidden)]
 pub fn load_checkpoint(index: &Arc<Index>, group: u32, rows: &[u8]) -> std::io::Result<Ledger> {
     let rows = decode_rows(rows).ok_or_else(|| std::io::Error::other("a checkpoint's rows are malformed"))?;
     // No table lies in that directory, so each is expected in its place.

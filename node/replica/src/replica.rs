@@ -47,7 +47,6 @@ pub mod leadership;
 mod level;
 pub mod original;
 mod pace;
-#[doc(hidden)]
 pub mod probes;
 mod promptness;
 pub mod regime;
@@ -300,7 +299,6 @@ impl Replica {
     }
 
     /// Says where the access table in force is announced.
-    #[doc(hidden)]
     pub fn follow_access(&self, table: watch::Receiver<Option<Arc<Table>>>) {
         self.access.get_or_init(|| table);
     }

@@ -20,7 +20,6 @@
 //!
 //! Invariant: a request that may have been proposed is never refused as if it had not been.
 
-#[doc(hidden)]
 pub mod abandoned;
 pub mod all_balances;
 pub mod answer;
@@ -34,7 +33,6 @@ pub mod find;
 pub mod forward;
 pub mod many;
 mod page;
-#[doc(hidden)]
 pub mod permission;
 pub mod question;
 pub mod read;
@@ -47,7 +45,6 @@ pub mod steps;
 pub mod stream;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod turn;
 
 use std::future::Future;

@@ -226,13 +226,11 @@ impl DiskRoom {
     }
 
     /// Notes that a probe waits for the disk.
-    #[doc(hidden)]
     pub fn begin_probe(&self) {
         lock(&self.probes).is_in_flight = true;
     }
 
     /// Notes the end of a probe, and how long its flush took. None: it has failed.
-    #[doc(hidden)]
     pub fn end_probe(&self, log: &SegmentLog, took: Option<Duration>) {
         let batch = log.durable_batch();
         let log_flush = log.flush_time();

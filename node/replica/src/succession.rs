@@ -15,7 +15,6 @@
 //! Invariant: everything here works on a replica and its injected dependencies, so a simulation runs the same code.
 
 mod contact;
-#[doc(hidden)]
 pub mod ends;
 pub mod fence;
 pub mod logs;

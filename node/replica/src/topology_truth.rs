@@ -162,7 +162,6 @@ impl Truth {
     ///
     /// # Errors
     /// It is missing, or cannot be trusted.
-    #[doc(hidden)]
     pub fn check_stored(dir: &Path, cluster_id: &str) -> Result<(), TruthError> {
         let missing = || TruthError::File { dir: dir.to_path_buf(), why: "it is missing".into() };
         ensure_spoken(read(dir, cluster_id)?.ok_or_else(missing)?.level)

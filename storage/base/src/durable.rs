@@ -67,7 +67,6 @@ impl Access {
 ///
 /// # Errors
 /// The system returned an error.
-#[doc(hidden)]
 pub fn close(file: File) -> io::Result<()> {
     Ok(nix::unistd::close(file)?)
 }
@@ -76,7 +75,6 @@ pub fn close(file: File) -> io::Result<()> {
 ///
 /// # Errors
 /// The system returned an error.
-#[doc(hidden)]
 pub fn finish(file: File) -> io::Result<()> {
     file.sync_all()?;
     close(file)

@@ -1,7 +1,5 @@
 //! Small jobs that all of Tercet's crates share. This is no interface for other programs.
 
-#![doc(hidden)]
-
 pub mod clock;
 pub mod durable;
 pub mod duration;

@@ -111,7 +111,6 @@ pub fn with_holes(
 
 impl Archive {
     /// Takes the next unit of a group as an offloaded one, which some store of the original cluster holds.
-    #[doc(hidden)]
     pub fn inherit_head(&self, mut head: Head, ended_us: i64) -> Result<(), ArchiveError> {
         head.start.cluster = self.claimed()?;
         self.install_head(&HeadFile { head, others: Vec::new(), ended_us }, None).map(drop)

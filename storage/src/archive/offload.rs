@@ -59,7 +59,6 @@ impl Archive {
     }
 
     /// Why units stay although every store has them: stores that are not proved distinct. It makes no request.
-    #[doc(hidden)]
     pub fn store_doubts(&self) -> Vec<String> {
         self.attached().iter().filter_map(Attached::doubt).collect()
     }

@@ -64,7 +64,6 @@ impl Remains {
 
 impl Archive {
     /// Downloads what the stores still have of the unit with this record. It blocks, and keeps the objects in memory.
-    #[doc(hidden)]
     pub fn remains(&self, group: GroupId, index: u64) -> Result<Remains, ArchiveError> {
         let unit = self.stored_unit(group, index)?;
         let head_file = self.head_file(group, index);

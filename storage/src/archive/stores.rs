@@ -34,23 +34,19 @@ pub trait UnitStore: Send + Sync {
     /// Finds a unit, with one request. Each read of it takes one more, and its size none.
     fn open(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object>;
     /// Like [`UnitStore::open`], for a unit that is offloaded. A restored cluster may have left it in the backup of its original.
-    #[doc(hidden)]
     fn open_offloaded(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object> {
         self.open(group, records, id)
     }
     /// Whether it can be used for a restored cluster that has no backup there yet, because its original's has this unit.
-    #[doc(hidden)]
     fn has_inherited(&self, _group: GroupId, _records: RangeInclusive<u64>, _id: UnitId) -> bool {
         false
     }
     /// Succeeds if its object of this unit is proved to be another than that of each store before it.
-    #[doc(hidden)]
     fn ensure_distinct(&self, _group: GroupId, _records: RangeInclusive<u64>, _id: UnitId) -> io::Result<()> {
         Ok(())
     }
     /// Reads each of its objects of a unit whole, with zeros in place of damaged bytes. An object that it has held and lost is empty,
     /// and there is none if it has never held the unit. It fails if an object may be intact, but cannot be read now.
-    #[doc(hidden)]
     fn read_damaged(&self, _unit: &UnitInfo) -> io::Result<Vec<Vec<u8>>> {
         Err(ErrorKind::Unsupported.into())
     }

@@ -22,7 +22,6 @@ const PREFETCHED: usize = 32;
 type Passed = Vec<(usize, Place)>;
 
 /// For each hash, whether some table's filter passes it. Only those need [`super::find`].
-#[doc(hidden)]
 pub fn may_have(tables: &[Table], hashes: &[KeyHash]) -> Result<Vec<bool>, TableError> {
     let probes: Vec<Probe> = hashes.iter().copied().map(Probe::new).collect();
     let (mut may_have, mut ascending) = (vec![false; hashes.len()], None);

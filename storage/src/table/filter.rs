@@ -22,7 +22,6 @@ const SALT: [u32; 8] =
     [0x47b6_137b, 0x4497_4d91, 0x8824_ad5b, 0xa2b7_289d, 0x7054_95c7, 0x2df1_424b, 0x9efc_4947, 0x5c6b_fb31];
 
 /// The words of a whole block.
-#[doc(hidden)]
 pub const FILTER_WORDS: usize = SALT.len();
 
 const BLOCK_BYTES: usize = size_of::<Block>();
@@ -148,7 +147,6 @@ impl Filter {
     }
 
     /// How many words of each block are in memory.
-    #[doc(hidden)]
     pub fn words(&self) -> usize {
         self.0.words
     }

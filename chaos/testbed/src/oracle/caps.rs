@@ -18,7 +18,6 @@ impl Oracle {
     }
 
     /// The largest debit of a new hold. None: no floor limits the account.
-    #[doc(hidden)]
     #[must_use]
     pub fn available_to_hold(&self, place: &Account) -> Option<i128> {
         let by_floor = self.balance(place) - self.held(place).0 - self.floor(place)?;

@@ -28,7 +28,6 @@ impl Net {
 
 impl Oracle {
     /// The entries from here to [`Oracle::end_net`] are one request with net limits. Within one, this does nothing.
-    #[doc(hidden)]
     pub fn begin_net(&mut self) {
         self.net.get_or_insert_default();
     }
@@ -37,7 +36,6 @@ impl Oracle {
     ///
     /// # Errors
     /// It has moved an account beyond a limit. The posting is counted through all its entries. Go back to a clone then.
-    #[doc(hidden)]
     pub fn end_net(&mut self) -> Result<(), Refused> {
         self.net.take().and_then(|net| self.beyond(&net.all, &net.ranges, &net.excesses)).map_or(Ok(()), Err)
     }

@@ -56,7 +56,6 @@ fn gather(part: &Part, table: Option<TableId>, read: &mut Piecewise<'_>) -> Resu
     }
 }
 
-#[doc(hidden)]
 impl Repository {
     /// A group's newest checkpoint of an epoch, unless a listing shows that it is damaged.
     pub fn newest_checkpoint(&self, epoch: EpochName, group: GroupId) -> Result<Option<Checkpoint>> {

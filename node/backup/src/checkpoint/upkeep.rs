@@ -35,7 +35,6 @@ impl Repository {
     }
 
     /// The number of checkpoints, and the size of all their files.
-    #[doc(hidden)]
     pub fn checkpoint_usage(&self) -> Result<Amount> {
         let mut names = self.all_checkpoints()?;
         let mut amount = Amount { objects: names.len() as u64, bytes: 0 };

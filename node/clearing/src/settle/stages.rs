@@ -26,13 +26,11 @@ pub struct Reached {
     pub positions: Nets,
     /// The files that were written.
     pub files: Vec<PathBuf>,
-    #[doc(hidden)]
+    #[allow(missing_docs)]
     pub value_date: String,
     /// After a restore: what is left to instruct, by participant.
-    #[doc(hidden)]
     pub difference: Option<Nets>,
     /// What is implausible.
-    #[doc(hidden)]
     pub doubts: Vec<String>,
 }
 

@@ -148,7 +148,6 @@ pub async fn prepare_session(
 }
 
 /// Like [`prepare_session`], with the day on which the money moves.
-#[doc(hidden)]
 pub async fn prepare_session_for(
     client: &Client,
     journal: &str,

@@ -137,7 +137,6 @@ fn outlook_after(topology: &Topology, lost: &[u64]) -> Outlook {
 }
 
 /// The table of `topology check` for the losses of zones and sites, which `tercet dev` shows.
-#[doc(hidden)]
 #[must_use]
 pub fn zone_and_site_losses(topology: &Topology) -> String {
     outlook_table(topology, |loss| matches!(loss.kind, LossKind::Zone | LossKind::Site))

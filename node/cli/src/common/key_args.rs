@@ -15,7 +15,6 @@ use crate::common::output::warn;
 static COMMAND_HAS_FAILED: AtomicBool = AtomicBool::new(false);
 
 /// What a service does about a vault that is late.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Args)]
 pub struct VaultArgs {
     /// If a key command gives no key and the start fails, exits with 1 instead of 78, so that a supervisor tries again

@@ -15,7 +15,6 @@ use tercet_storage::cipher::{KeyId, KeySource, WrappingKeys, new_key_text};
 
 use crate::common::exit::{Exit, Failure};
 pub use crate::common::key_args::KeyArgs;
-#[doc(hidden)]
 pub use crate::common::key_args::VaultArgs;
 use crate::common::output::{notice, print, printable};
 use crate::common::store_args::{StoreArgs, blocking};

@@ -87,7 +87,6 @@ pub struct GroupReturn<'a> {
     pub original_created: &'a str,
 }
 
-#[doc(hidden)]
 impl Message {
     /// What its envelope says of it.
     #[must_use]
@@ -102,7 +101,6 @@ impl Message {
     }
 
     /// Whether any transaction has `TillTm`.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_till_time(&self) -> bool {
         (0..self.len())

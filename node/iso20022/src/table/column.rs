@@ -46,7 +46,6 @@ impl Column {
     }
 
     /// An optional column that never refuses a file. If a cell of it cannot be read, it is among [`super::Table::unread_columns`].
-    #[doc(hidden)]
     #[must_use]
     pub const fn extra(name: &'static str, kind: Kind) -> Self {
         Self { is_extra: true, ..Self::optional(name, kind) }

@@ -73,7 +73,6 @@ pub enum TableError {
     SeveralSheets(Vec<String>),
     /// Payments are on a hidden sheet, or on one without the header.
     #[error("payments are on {}: choose the sheet with --sheet", sheets(visible, hidden))]
-    #[doc(hidden)]
     UnclearSheet {
         /// The visible sheets that hold payments.
         visible: Vec<String>,
@@ -162,21 +161,17 @@ pub enum Format {
     #[error(
         "this is a web page (HTML) with a table, whatever its name: open it in a spreadsheet, and save it as xlsx or CSV"
     )]
-    #[doc(hidden)]
     WebPage,
     /// MHTML.
     #[error(
         "this is a web archive (MHTML), whatever its name: open it in a spreadsheet, and save it as xlsx or CSV"
     )]
-    #[doc(hidden)]
     WebArchive,
     /// SpreadsheetML.
     #[error("this is an Excel 2003 XML workbook (SpreadsheetML): save it as xlsx or CSV")]
-    #[doc(hidden)]
     XmlWorkbook,
     /// .fods.
     #[error("this is a flat OpenDocument file (fods): save it as xlsx or CSV")]
-    #[doc(hidden)]
     FlatOpenDocument,
 }
 
@@ -310,13 +305,10 @@ pub enum Cause {
     #[error("is no UUID of version 4")]
     NotUetr,
     #[error("is what a formula gives for an empty cell, or before it is calculated")]
-    #[doc(hidden)]
     ZeroResult,
     #[error("this looks like a payment, but stands above the header: move it below, or remove it")]
-    #[doc(hidden)]
     AboveHeader,
     #[error("a second table of payments stands beside the first: move it to a sheet of its own")]
-    #[doc(hidden)]
     BesideTable,
 }
 

@@ -115,7 +115,6 @@ impl Payments {
     }
 
     /// What a user must know of the file.
-    #[doc(hidden)]
     #[must_use]
     pub fn warnings(&self) -> Vec<Warning> {
         let table = &self.table;
@@ -131,20 +130,17 @@ impl Payments {
     }
 
     /// The cells of a line that no payment needs, as a JSON object by their headers. Empty: there are none, or they were not kept.
-    #[doc(hidden)]
     #[must_use]
     pub fn others(&self, line: u32) -> &str {
         self.table.others.as_ref().map_or("", |others| others.of(line))
     }
 
     /// The headers that [`Payments::others`] may have, from left to right.
-    #[doc(hidden)]
     pub fn other_headers(&self) -> impl Iterator<Item = &str> {
         self.table.others.iter().flat_map(|others| others.headers())
     }
 
     /// [`Payments::others`] of each line that has such cells, beginning with the last.
-    #[doc(hidden)]
     pub fn others_from_end(&self) -> impl Iterator<Item = &str> {
         self.table.others.iter().flat_map(|others| others.objects().rev())
     }

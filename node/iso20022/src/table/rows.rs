@@ -68,7 +68,6 @@ impl Table {
     }
 
     /// What a user must know of the file.
-    #[doc(hidden)]
     #[must_use]
     pub fn warnings(&self) -> Vec<Warning> {
         let columns = |kind| (0..self.wanted.len()).filter(move |at| self.wanted[*at].column.kind == kind);
@@ -84,7 +83,6 @@ impl Table {
     }
 
     /// What the file calls a column, or else its name.
-    #[doc(hidden)]
     #[must_use]
     pub fn title(&self, column: usize) -> &str {
         let name = || self.wanted.get(column).map_or("", |one| one.column.name);
@@ -92,14 +90,12 @@ impl Table {
     }
 
     /// The headers, or else the positions, of the columns with a cell that is not read. It is empty unless an extra column was asked for.
-    #[doc(hidden)]
     #[must_use]
     pub fn unread_columns(&self) -> &[String] {
         &self.unread_columns
     }
 
     /// The lines above the header that have a figure, such as a balance or an account's number.
-    #[doc(hidden)]
     #[must_use]
     pub fn title_figures(&self) -> &[u32] {
         &self.title_figures
@@ -114,7 +110,6 @@ impl Table {
     }
 
     /// The rows, with those that call themselves a total. Of these, only amounts and currencies are kept.
-    #[doc(hidden)]
     pub fn rows_and_totals(&self) -> impl Iterator<Item = Row<'_>> + Send {
         let mut texts = self.cells.split(CELL_END);
         self.lines.iter().map(move |&line| {
@@ -187,7 +182,6 @@ impl<'a> Row<'a> {
     ///
     /// # Errors
     /// It is no number, or the file leaves open which.
-    #[doc(hidden)]
     pub fn weight(&self, column: usize, digits: u8) -> Result<Option<(i128, bool)>, Fault> {
         self.parsed(column, |text| {
             let amount = Amount::parse(text).ok_or(Cause::NotAmount)?;
@@ -218,7 +212,6 @@ impl<'a> Row<'a> {
     }
 
     /// Whether it begins with a word such as "Total".
-    #[doc(hidden)]
     #[must_use]
     pub fn is_named_total(&self) -> bool {
         self.table.totals.binary_search(&self.line).is_ok()

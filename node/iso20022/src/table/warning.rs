@@ -11,7 +11,6 @@ use crate::write::decimal;
 
 /// Something that a file holds, and that its user may not expect. The message lacks only the file's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Warning {
     /// `--sheet` passes over these sheets with payments.
     OtherSheets(Vec<String>),

@@ -48,7 +48,6 @@ impl Account<'_> {
 }
 
 /// The `AddtlNtryInf` of a settlement's posting.
-#[doc(hidden)]
 #[must_use]
 pub fn settlement_note(settlement: &v1::Settlement) -> String {
     let what = if settlement.stage() == Stage::Retracted { "Retracted settlement" } else { "Settlement" };
@@ -56,7 +55,6 @@ pub fn settlement_note(settlement: &v1::Settlement) -> String {
 }
 
 /// Whether a posting undoes an earlier one, as `RvslInd` says.
-#[doc(hidden)]
 #[must_use]
 pub fn is_reversal(line: &v1::StatementLine) -> bool {
     line.kind() == Kind::Reversal

@@ -100,7 +100,6 @@ impl NewFile {
     ///
     /// # Errors
     /// Those of the file system.
-    #[doc(hidden)]
     pub fn commit_one_of_many(self) -> io::Result<()> {
         let path = self.0.path().to_owned();
         self.0.commit_one_of_many().map_err(naming(&path))

@@ -72,7 +72,7 @@ fn layout(kind: MessageType) -> &'static Layout {
 }
 
 /// The rules by which transactions are written. A file that is written again follows those of its first time.
-#[doc(hidden)]
+#[allow(missing_docs)]
 #[derive(Debug, Clone, Copy)]
 pub enum Edition<'a> {
     /// Those of 0.4.0, which may lose the instructed agent.
@@ -231,7 +231,6 @@ fn missing_texts(sent: &Element<'_>, written: &Element<'_>) -> Texts {
 }
 
 /// The texts that name the customers of a payment's element, also of the payment that it covers. None: it is no well-formed element.
-#[doc(hidden)]
 #[must_use]
 pub fn customers(element: &str) -> Option<Vec<(&'static str, String)>> {
     let (payment, mut found) = (Element::parse(element)?, Vec::new());
@@ -246,14 +245,12 @@ pub fn customers(element: &str) -> Option<Vec<(&'static str, String)>> {
 }
 
 /// Whether a pacs.009's element is a cover payment, which names the customers' transfer that it covers.
-#[doc(hidden)]
 #[must_use]
 pub fn is_cover(element: &str) -> bool {
     Element::parse(element).is_some_and(|payment| payment.child("UndrlygCstmrCdtTrf").is_some())
 }
 
 /// The name of the definition in which messages of a type are written.
-#[doc(hidden)]
 #[must_use]
 pub fn definition(kind: MessageType) -> &'static str {
     layout(kind).definition.name
@@ -307,7 +304,6 @@ pub fn payment_return<'a>(
 }
 
 /// [`payment_return`] in any edition. `definition` is that in which the payment was sent, such as `pacs.008.001.13`.
-#[doc(hidden)]
 pub fn payment_return_in<'a>(
     edition: Edition<'_>,
     back: &Booked<'a>,

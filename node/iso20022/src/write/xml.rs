@@ -70,7 +70,6 @@ pub fn is_bic(text: &str) -> bool {
 }
 
 /// Whether a name is taken for a BIC. Any word of eight capitals has the form, so letters alone have to name a country, and no `BANK`.
-#[doc(hidden)]
 #[must_use]
 pub fn passes_for_bic(name: &str) -> bool {
     is_bic(name)

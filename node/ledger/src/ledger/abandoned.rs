@@ -121,7 +121,6 @@ fn pair(group: u32, index: u64, history: &AbandonedHistory) -> Pair {
     ([store::prefix(group, TAG_ABANDONED).as_slice(), &index.to_be_bytes()].concat(), history.encode_to_vec())
 }
 
-#[doc(hidden)]
 impl Ledger {
     /// Group 0: the abandoned histories, the oldest first.
     pub fn abandoned(&self) -> impl Iterator<Item = &AbandonedHistory> {

@@ -191,7 +191,6 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    #[doc(hidden)]
     pub fn detailed_fate(
         &self,
         name: &str,

@@ -221,10 +221,8 @@ pub enum Command {
     Rebirth(Box<Rebirth>),
     /// Group 0 only, level 4: an encoded `AbandonedHistory`. It opens the history of a restore, or records a salvage, a write-off, or
     /// from level 5 on the end of an old log.
-    #[doc(hidden)]
     RecordHistory(Vec<u8>),
     /// Group 0 only, level 5: records whether a node's data directories are expected to be encrypted.
-    #[doc(hidden)]
     SetEncryption {
         /// The node.
         node_id: u64,

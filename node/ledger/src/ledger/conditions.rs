@@ -23,7 +23,7 @@ const ACCOUNTS_COMPARED: usize = 2_000;
 
 /// A name in a condition that matches nothing, so that the condition guards nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub enum UnknownName<'a> {
     Account(&'a str),
     Currency([u8; 3]),

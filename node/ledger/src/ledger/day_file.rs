@@ -41,7 +41,6 @@ impl Term {
     }
 
     /// Its hash.
-    #[doc(hidden)]
     #[must_use]
     pub const fn bits(self) -> u64 {
         self.0

@@ -33,7 +33,6 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    #[doc(hidden)]
     pub fn summed_digest(&self) -> Result<Hash, LedgerError> {
         self.hash_state(true)
     }

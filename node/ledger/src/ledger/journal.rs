@@ -221,7 +221,6 @@ impl Journal {
     }
 
     /// Like [`Journal::available`], and how much a new hold may debit.
-    #[doc(hidden)]
     #[must_use]
     pub fn all_available(&self, row: &BalanceRow, shown: u64) -> Available {
         self.balances.available(row, shown)
@@ -242,7 +241,6 @@ impl Journal {
     }
 
     /// Like [`Journal::snapshot_page`], and how much a new hold may debit.
-    #[doc(hidden)]
     #[must_use]
     pub fn available_page(&self, snapshot: &BalanceSnapshot, looked_at: usize) -> Option<AvailablePage> {
         self.balances.snapshot_page(snapshot, looked_at)
@@ -263,28 +261,24 @@ impl Journal {
     }
 
     /// Whether it has the rule of unique references.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_unique_references(&self) -> bool {
         self.options.unique_references.is_some()
     }
 
     /// The seqs of the amendments for unique references and for the payment rules, if it has both.
-    #[doc(hidden)]
     #[must_use]
     pub fn payment_rules(&self) -> Option<[u64; 2]> {
         Some([self.options.unique_references?.seq, self.options.payment_rules?.seq])
     }
 
     /// Whether an amendment has ever set or permitted a time-out for its holds.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_hold_timeouts(&self) -> bool {
         self.options.timeouts.periods().next().is_some() || self.options.timeouts.own_from.is_some()
     }
 
     /// The accounts to which only clearing operators may post.
-    #[doc(hidden)]
     #[must_use]
     pub fn reserved_accounts(&self) -> Arc<ReservedAccounts> {
         self.accounts.reserved().clone()
@@ -336,7 +330,6 @@ impl Journal {
     }
 
     /// Whether any of these entries is a hold that was neither posted in full nor voided. An expired one may count, too.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_holds_among(&self, seqs: std::ops::RangeInclusive<u64>) -> bool {
         self.holds.after(seqs.start().saturating_sub(1)).next().is_some_and(|(seq, _)| seqs.contains(&seq))

@@ -352,14 +352,12 @@ impl<'p> MarkEntries<'p> {
     }
 
     /// [`AppendView::netted`](super::AppendView::netted) of the request of the entry that was returned last.
-    #[doc(hidden)]
     #[must_use]
     pub const fn netted(&self) -> Option<&'p [u8]> {
         self.netted
     }
 
     /// The request of the entry that was returned last, with a number that tells it from the proposal's other requests.
-    #[doc(hidden)]
     #[must_use]
     pub fn request(&self) -> Option<(u32, super::AppendView<'p>)> {
         self.request.map(|request| (self.command, request))
@@ -491,7 +489,6 @@ impl<'p> MarkEntries<'p> {
     ///
     /// # Errors
     /// The entry was passed already, or the payload does not hold it.
-    #[doc(hidden)]
     pub fn unhashed_at(&mut self, seq: u64) -> Result<Unhashed<'p>, LedgerError> {
         while self.mark.first_seq + u64::from(self.done) < seq {
             self.advance(Entries::pass)?;

@@ -13,14 +13,12 @@ use super::store::LedgerError;
 
 impl Journal {
     /// How many balances it has. They are numbered from 0.
-    #[doc(hidden)]
     #[must_use]
     pub fn balance_count(&self) -> usize {
         self.balances.len()
     }
 
     /// The fullest debit cap among these balances: the thousandths that are used, its account and its currency. None: they have no cap.
-    #[doc(hidden)]
     #[must_use]
     pub fn fullest_cap(&self, balances: Range<usize>) -> Option<(i128, &str, &str)> {
         // Only declared accounts have caps.
@@ -38,7 +36,6 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    #[doc(hidden)]
     pub fn last_cut_at(&self, journal: &Journal) -> Result<Option<i64>, LedgerError> {
         self.ensure_whole()?;
         let Some((log_index, _)) = journal.days.last_cut() else { return Ok(None) };
@@ -49,7 +46,6 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    #[doc(hidden)]
     pub fn booked_at(&self, journal: &str, seq: u64) -> Result<Option<(Booking, bool, i64)>, LedgerError> {
         Ok(self.locate(journal, seq)?.map(|mark| {
             let booking = mark.booking_of(u32::try_from(seq - mark.first_seq).unwrap_or(u32::MAX));
@@ -67,7 +63,6 @@ pub struct Opening {
     pub balances: Vec<([u8; 3], i128)>,
 }
 
-#[doc(hidden)]
 impl Ledger {
     /// The opening of a date as of the log index `shown`. None: it is not the newest date, or the opening is not known.
     pub fn opening(

@@ -17,7 +17,7 @@ use super::store::LedgerError;
 use crate::doubts::{Ending, Finding, Waiver};
 use crate::records::reservation;
 
-#[doc(hidden)]
+#[allow(missing_docs)]
 impl Journal {
     #[must_use]
     pub const fn is_production(&self) -> bool {
@@ -91,7 +91,6 @@ impl Journal {
     }
 }
 
-#[doc(hidden)]
 impl Ledger {
     /// A waiver counts only if it is booked behind the journal's amendment. Before that, anybody may have used its key.
     pub fn waiver(&self, journal: &Journal, finding: &Finding) -> Result<Waiver, LedgerError> {

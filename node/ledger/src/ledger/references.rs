@@ -426,7 +426,6 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    #[doc(hidden)]
     pub fn return_before_rules(
         &self,
         journal: &str,

@@ -95,7 +95,6 @@ impl RegimeState {
     }
 
     /// The log indexes of the entries of class `geo` that the log does not know to be placed, newest first.
-    #[doc(hidden)]
     pub fn waiting_indexes(&self) -> impl Iterator<Item = u64> + '_ {
         self.waiting.iter().rev().map(|(index, _)| *index)
     }

@@ -88,7 +88,6 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    #[doc(hidden)]
     pub fn session_page(
         &self,
         journal: &Journal,
@@ -107,7 +106,6 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    #[doc(hidden)]
     pub fn closed_session(
         &self,
         journal: &str,

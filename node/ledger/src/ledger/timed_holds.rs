@@ -57,7 +57,7 @@ pub struct HoldSurvey {
     after: u64,
 }
 
-#[doc(hidden)]
+#[allow(missing_docs)]
 impl Journal {
     /// Whether its holds may state their own time-out.
     #[must_use]
@@ -97,7 +97,6 @@ impl Journal {
     }
 }
 
-#[doc(hidden)]
 impl Ledger {
     /// The journals whose holds may state their own time-out.
     pub fn journals_with_own_timeouts(&self) -> impl Iterator<Item = &Journal> {

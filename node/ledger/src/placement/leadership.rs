@@ -76,7 +76,6 @@ impl LeadershipPolicy {
     }
 
     /// Replaces the usual waiting time. What was observed so far still counts.
-    #[doc(hidden)]
     pub const fn set_steady(&mut self, steady: Duration) {
         self.steady = steady;
     }

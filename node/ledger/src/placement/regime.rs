@@ -77,7 +77,6 @@ pub struct Policy {
 
 impl Policy {
     /// The policy as the RPCs show it.
-    #[doc(hidden)]
     #[must_use]
     pub fn to_proto(&self) -> tercet_proto::v1::GeoPolicy {
         let amounts = self.budget.amounts.iter().map(|(currency, most)| {

@@ -89,7 +89,6 @@ impl StandingPolicy {
     }
 
     /// Adapts the policy to a disk whose flushes take this long.
-    #[doc(hidden)]
     pub fn set_flush(&mut self, flush: Duration) {
         self.flush = flush.min(FLUSH_MAX);
     }
@@ -99,7 +98,6 @@ impl StandingPolicy {
     /// It refuses all while it takes part in an election that may still succeed. The candidates that wait meanwhile would then all get their
     /// pre-votes at once, and split the votes again. So they get them one after the other. On a slow disk, where a split vote costs much,
     /// that holds for the first election, too.
-    #[doc(hidden)]
     #[must_use]
     pub fn withholds_pre_vote(&self, now: Situation, ahead: u32) -> bool {
         let turns = self.lease / 2 * ahead;

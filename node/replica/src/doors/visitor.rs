@@ -27,7 +27,6 @@ impl Visitor {
 
 impl Connection {
     /// A number that the open connections of one origin share.
-    #[doc(hidden)]
     #[must_use]
     pub fn origin_id(&self) -> usize {
         Arc::as_ptr(&self.own).addr()

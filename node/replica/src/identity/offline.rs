@@ -108,7 +108,6 @@ impl Resting {
     }
 
     /// Whether a log is the one that NODE describes, and reaches as far. NODE lags by a few seconds unless the node was stopped.
-    #[doc(hidden)]
     #[must_use]
     pub fn fits_log(&self, found: &RecoveryReport) -> bool {
         judge_log(self.noted, Some(FoundLog::of(found))) == Ok(GoesOn::Whole)
@@ -118,7 +117,6 @@ impl Resting {
     ///
     /// # Errors
     /// A file cannot be written.
-    #[doc(hidden)]
     pub fn fence(&mut self, dir: &Path, takeover: &epoch::Record, batch: u64) -> Result<(), IdentityError> {
         let failed =
             |name, error| IdentityError::Io { dir: dir.to_path_buf(), source: of_file(name, &error) };

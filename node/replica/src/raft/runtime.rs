@@ -66,7 +66,6 @@ impl Scope {
     }
 
     /// Like [`Scope::new`]. With `defer_percent`, the seed also decides the order of the tasks. That needs tokio's clock to be paused.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_schedule(seed: u64, defer_percent: Option<u64>) -> Arc<Self> {
         Arc::new(Self {

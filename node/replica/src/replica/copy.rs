@@ -46,7 +46,6 @@ use tokio::sync::{RwLock, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use self::attempt::{Attempt, Record};
-#[doc(hidden)]
 pub use self::checkpoints::read_checkpoint;
 use self::gather::{GivenUp, STALL_TIMEOUT, Wanted, gather};
 pub use self::install::{CopyError, finish, is_ready};

@@ -16,7 +16,6 @@ use super::Replica;
 pub(super) type Assessor =
     Box<dyn Fn(String, Vec<v1::Entry>) -> BoxFuture<'static, Result<Vec<Finding>, Refusal>> + Send + Sync>;
 
-#[doc(hidden)]
 impl Replica {
     /// The id of the newest abandoned history, while lost entries may be neither salvaged nor written off. Otherwise it is empty.
     ///

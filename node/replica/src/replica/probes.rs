@@ -75,7 +75,6 @@ impl Probes {
 
 impl Replica {
     /// Completes a status with the state of this node's links and the speed of its disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_links(&self, status: v1::NodeStatus) -> v1::NodeStatus {
         let whole = |count: u128| u64::try_from(count).unwrap_or(u64::MAX);
@@ -90,7 +89,6 @@ impl Replica {
 }
 
 /// This node's answer to a probe, without its header.
-#[doc(hidden)]
 #[must_use]
 pub fn answer(replica: &Replica) -> v1::PeerProbeResponse {
     let searched_journals = replica.search.some_searched_here();

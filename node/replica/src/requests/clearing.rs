@@ -211,7 +211,6 @@ fn unsettled_currencies(record: &SessionRecord, settlements: &[v1::SessionSettle
 ///
 /// # Errors
 /// The reason for refusing the request.
-#[doc(hidden)]
 pub async fn list_sessions<W: Forward>(
     replica: &Replica,
     way: &W,

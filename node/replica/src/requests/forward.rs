@@ -34,7 +34,6 @@ pub fn forwarded<T>(peers: &Peers, message: T, hops: u32) -> Request<T> {
 }
 
 /// Marks a request as forwarded, and names its author.
-#[doc(hidden)]
 pub fn forwarded_for<T>(peers: &Peers, message: T, caller: &Caller) -> Request<T> {
     let mut request = forwarded(peers, message, caller.hops);
     // Names are plain ASCII.

@@ -267,7 +267,6 @@ fn first_seq_since(group: &Group, journal: &str, head: u64, at_us: i64) -> Resul
 ///
 /// # Errors
 /// The reason for refusing the request.
-#[doc(hidden)]
 pub async fn get_range<W: Forward>(
     replica: &Replica,
     way: &W,

@@ -30,7 +30,7 @@ use crate::placement::{Class, Placed, Voter, Watermarks};
 use crate::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership};
 use crate::raft::electorate;
 
-#[doc(hidden)]
+#[allow(missing_docs)]
 pub mod commands;
 mod coverage;
 mod entries;
@@ -39,7 +39,6 @@ mod note;
 mod old_log;
 
 use self::commands::{Remedy, remedy};
-#[doc(hidden)]
 pub use self::coverage::Held;
 pub use self::entries::Found;
 use self::entries::Request;
@@ -61,7 +60,6 @@ impl SalvageError {
 }
 
 /// Opens a group's state after a record in this range, with the index that holds it. None: there is no such checkpoint.
-#[doc(hidden)]
 pub type Checkpoints<'a> = dyn Fn(u32, RangeInclusive<u64>) -> Option<(Ledger, Arc<Index>)> + 'a;
 
 fn fault(what: &dyn std::fmt::Display, error: &dyn std::fmt::Display) -> SalvageError {
@@ -147,7 +145,6 @@ pub fn histories<'a>(
 ///
 /// # Errors
 /// As [`histories`].
-#[doc(hidden)]
 pub fn histories_from_checkpoints<'a>(
     record: &'a Record,
     disks: &'a [OldLog],
@@ -440,14 +437,12 @@ impl<'a> History<'a> {
     }
 
     /// The name of a node of the old cluster; only group 0 knows them.
-    #[doc(hidden)]
     #[must_use]
     pub fn node_name(&self, id: u64) -> Option<&str> {
         Some(&self.ledger.cluster()?.topology.node(id)?.name)
     }
 
     /// The clients' journals, each with the last seq that the new history shares. 0: the journal may be missing there.
-    #[doc(hidden)]
     pub fn journals(&self) -> impl Iterator<Item = (&Journal, u64)> {
         self.journals.iter().filter_map(|(name, seqs)| Some((self.ledger.journal(name)?, seqs.start() - 1)))
     }

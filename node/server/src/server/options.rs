@@ -30,10 +30,8 @@ pub struct StartOptions {
     /// The file of the calendar that alarms follow.
     pub calendar: Option<PathBuf>,
     /// Whether the access table decides who sees a journal's metrics.
-    #[doc(hidden)]
     pub restrict_metrics: bool,
     /// Whether a plain data directory is intended, even if the node was encrypted before.
-    #[doc(hidden)]
     pub unencrypted: bool,
 }
 

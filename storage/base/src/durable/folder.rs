@@ -57,7 +57,6 @@ pub fn make_dirs(dir: &Path, access: Access) -> io::Result<()> {
 ///
 /// # Errors
 /// The system returned an error.
-#[doc(hidden)]
 pub fn inherits_otherwise(dir: &Path, file: &Path) -> io::Result<bool> {
     const SET_GROUP_ID: u32 = 0o2000;
     let (target, made) = (fs::metadata(dir)?, fs::metadata(file)?);

@@ -46,7 +46,6 @@ impl PreparedCommand {
     ///
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
-    #[doc(hidden)]
     pub fn append_covering(
         request: &AppendRequest,
         author: &str,
@@ -161,7 +160,6 @@ impl PreparedCommand {
     ///
     /// # Errors
     /// It is no append.
-    #[doc(hidden)]
     pub fn with_payment_rules(&self) -> Result<Self, Refusal> {
         self.with_clauses([Clause::PaymentRules])
     }
@@ -170,7 +168,6 @@ impl PreparedCommand {
     ///
     /// # Errors
     /// It is no append.
-    #[doc(hidden)]
     pub fn only_with_creation(&self) -> Result<Self, Refusal> {
         self.with_clauses([Clause::JustCreated])
     }
@@ -179,7 +176,6 @@ impl PreparedCommand {
     ///
     /// # Errors
     /// It is no append.
-    #[doc(hidden)]
     pub fn with_held_returns(&self, returns: &[HeldReturn]) -> Result<Self, Refusal> {
         self.with_clauses(returns.iter().copied().map(Clause::HeldReturn))
     }

@@ -332,14 +332,12 @@ impl<'a> AppendView<'a> {
     }
 
     /// The bytes of its entries, if it has conditions.
-    #[doc(hidden)]
     #[must_use]
     pub fn conditional(&self) -> Option<&'a [u8]> {
         self.clauses().any(Clause::is_condition).then_some(self.entries)
     }
 
     /// The seqs of the entries whose references it may use again.
-    #[doc(hidden)]
     pub fn repeated_references(&self) -> impl Iterator<Item = u64> + use<'a> {
         self.clauses().filter_map(|clause| if let Clause::Repeats(seq) = clause { Some(seq) } else { None })
     }
@@ -363,7 +361,6 @@ impl<'a> AppendView<'a> {
     }
 
     /// The bytes of its entries, if limits are judged on their net.
-    #[doc(hidden)]
     #[must_use]
     pub const fn netted(&self) -> Option<&'a [u8]> {
         if self.net_limits { Some(self.entries) } else { None }

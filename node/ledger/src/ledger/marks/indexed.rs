@@ -14,7 +14,6 @@ use super::super::store::LedgerError;
 use super::{Mark, StoredView, Unhashed, entries_of};
 
 /// The entries that a proposal has added to one journal.
-#[doc(hidden)]
 pub struct IndexedEntries {
     mark: Mark,
     payload: Bytes,

@@ -152,7 +152,6 @@ impl<T> Gate<T> {
 
     /// A voter has granted its vote in `term` after this time. Before it answers the new leader it stores a vote again, so the leader
     /// does not take it for lost during twice that time.
-    #[doc(hidden)]
     pub fn vote_took(&mut self, term: u64, took: Duration) {
         self.slowest_vote = self.slowest_vote.max((term, took));
         let (newest, slowest) = self.slowest_vote;

@@ -42,7 +42,6 @@ impl Group {
     }
 
     /// Whether reading this record may wait for a store.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_offloaded(&self, index: u64) -> bool {
         self.params.log.archive().is_some_and(|archive| archive.is_offloaded(self.params.group, index))

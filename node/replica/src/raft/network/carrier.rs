@@ -79,7 +79,6 @@ pub trait Carrier: Send + Sync {
         Box::pin(std::future::ready(Err("this network carries no copies".to_owned())))
     }
     /// Probes the line to a node.
-    #[doc(hidden)]
     fn probe(
         &self,
         _to_node: u64,

@@ -29,7 +29,6 @@ fn unread_majority(halves: &[BTreeSet<u64>], known: &BTreeSet<u64>) -> Option<BT
     halves.iter().all(is_majority).then(|| halves.iter().flat_map(|half| half - known).collect())
 }
 
-#[doc(hidden)]
 impl History<'_> {
     /// The group's number.
     #[must_use]

@@ -66,7 +66,6 @@ impl History<'_> {
     }
 
     /// The same, with those that were recorded as refused.
-    #[doc(hidden)]
     pub fn entries_and_refusals(&self) -> impl Iterator<Item = Result<Found, SalvageError>> {
         let mut seen = BTreeSet::new();
         let requests = self.outside.chunk_by(|one, next| {
@@ -180,49 +179,42 @@ impl History<'_> {
 
 impl Found {
     /// How and where the old ledger recorded it. None: it is not in that ledger, or something before it is missing.
-    #[doc(hidden)]
     #[must_use]
     pub const fn outcome(&self) -> Option<(EntryResult, Booking)> {
         self.outcome
     }
 
     /// Whether its request had conditions. They were about the lost history, so a person has to decide whether it is booked again.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_conditions(&self) -> bool {
         self.request.has_conditions
     }
 
     /// Names its request, if that had net limits or conditions.
-    #[doc(hidden)]
     #[must_use]
     pub const fn net_request(&self) -> Option<Hash> {
         self.request.net
     }
 
     /// Tells its request from the others of its group, if that request was all or nothing.
-    #[doc(hidden)]
     #[must_use]
     pub const fn atomic_request(&self) -> Option<(u64, u32)> {
         self.request.atomic
     }
 
     /// The keys of the entries whose references its request was allowed to use again.
-    #[doc(hidden)]
     #[must_use]
     pub fn repeats_references_of(&self) -> &[String] {
         &self.request.repeats
     }
 
     /// Whether records before it are lost, and no checkpoint has their effects. Then nobody can tell whether it was booked or refused.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_behind_gap(&self) -> bool {
         self.is_behind_gap
     }
 
     /// Whether its client can have a receipt only if a survivor took over from an older copy of its directory.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_unlikely(&self) -> bool {
         self.is_unlikely

@@ -29,7 +29,6 @@ pub struct OldLog {
 
 impl OldLog {
     /// In a copy of a backup, the tag of a record that only keeps the place of a lost one.
-    #[doc(hidden)]
     pub const TAG_LOST: u8 = u8::MAX;
 
     /// The point at an index, if it is certain.
@@ -39,7 +38,6 @@ impl OldLog {
     }
 
     /// The last entry of a group whose place is certain.
-    #[doc(hidden)]
     #[must_use]
     pub fn last(&self, group: u32) -> Option<LogPoint> {
         let (first, last) = self.log.range(group)?;
@@ -76,7 +74,6 @@ impl OldLog {
     }
 
     /// Whether nothing is known to be lost of its segments. Its archive may be damaged.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_intact(&self) -> bool {
         !self.has_unfinished_copy()
