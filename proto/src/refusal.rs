@@ -5,11 +5,14 @@
 //! it becomes a status or a message: all its HTTP/2 headers take less than [`MAX_TRAILER_BYTES`]. Many clients refuse more than 8
 //! KiB of them, and their callers would then see no reason at all.
 
+mod cause;
+
 use std::collections::{BTreeMap, HashMap};
 
 use tonic::Status;
 use tonic_types::{ErrorDetails, StatusExt};
 
+pub use self::cause::Cause;
 use crate::reason::{Outcome, Reason};
 use crate::text::shown;
 use crate::v1;
@@ -19,6 +22,9 @@ pub const DOMAIN: &str = "tercet.v1";
 
 /// Metadata key for the field's path.
 pub const FIELD: &str = "field";
+
+/// Metadata key for the [`Cause`].
+pub const CAUSE: &str = "cause";
 
 /// Maximum size of a refusal as HTTP/2 headers, including names and the 32 bytes that HTTP/2 counts for each header.
 pub const MAX_TRAILER_BYTES: usize = 4_096;
@@ -44,7 +50,7 @@ pub struct Refusal {
     pub reason: Reason,
     /// Path of the invalid field, for example `entries[3].postings[0].amount`. Empty if no single field is the cause.
     pub field: String,
-    /// A message for people. It may change between versions.
+    /// A message for people. It may change between versions. A node names no flag or command in it.
     pub message: String,
     /// Further facts, for example the original's `seq` with KEY_CONFLICT. Never contains `field`.
     pub metadata: BTreeMap<String, String>,
@@ -61,6 +67,28 @@ impl Refusal {
     pub fn with(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.metadata.insert(key.into(), value.into());
         self
+    }
+
+    /// Names the cause, if there is one.
+    #[must_use]
+    pub fn because(self, cause: impl Into<Option<Cause>>) -> Self {
+        match cause.into() {
+            Some(cause) => self.with(CAUSE, cause.as_str()),
+            None => self,
+        }
+    }
+
+    /// None: it names no cause, or one that this version does not know. Nodes of release 0.5.0 name none.
+    #[must_use]
+    pub fn cause(&self) -> Option<Cause> {
+        let name = self.metadata.get(CAUSE)?;
+        Cause::ALL.iter().copied().find(|cause| cause.as_str() == name)
+    }
+
+    /// The position in its request of the entry that this is about.
+    #[must_use]
+    pub fn entry(&self) -> Option<usize> {
+        split_entry(&self.field).map(|(position, _)| position)
     }
 
     /// Prefixes the field's path: `postings[0].amount` becomes `entries[3].postings[0].amount`.
@@ -178,6 +206,13 @@ impl Refusal {
     }
 }
 
+/// Splits a path like `entries[3].postings[0].amount` into the entry's position and the path within that entry.
+#[must_use]
+pub fn split_entry(path: &str) -> Option<(usize, &str)> {
+    let (position, rest) = path.strip_prefix("entries[")?.split_once(']')?;
+    Some((position.parse().ok()?, rest.strip_prefix('.').unwrap_or(rest)))
+}
+
 impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Self {
         refusal.into_status()
@@ -262,6 +297,30 @@ mod tests {
         assert_eq!(Refusal::from_status(&Status::with_error_details(Code::AlreadyExists, "", other)), None);
         let newer = ErrorDetails::with_error_info("NOT_YET_INVENTED", DOMAIN, HashMap::new());
         assert_eq!(Refusal::from_status(&Status::with_error_details(Code::Aborted, "", newer)), None);
+    }
+
+    #[test]
+    fn every_cause_reaches_the_caller_and_a_later_one_is_none() {
+        for &cause in Cause::ALL {
+            let status = conflict().because(cause).into_status();
+            assert_eq!(Refusal::from_status(&status).unwrap().cause(), Some(cause));
+        }
+        assert_eq!(conflict().because(None), conflict());
+        assert_eq!(conflict().with(CAUSE, "not-yet-invented").cause(), None);
+    }
+
+    #[test]
+    fn a_path_names_its_entry() {
+        for (path, expected) in [
+            ("entries[3].postings[0].amount", Some((3, "postings[0].amount"))),
+            ("entries[12]", Some((12, ""))),
+            ("entries", None),
+            ("entries[x].key", None),
+            ("conditions[1]", None),
+        ] {
+            assert_eq!(split_entry(path), expected, "{path}");
+        }
+        assert_eq!(conflict().entry(), Some(3));
     }
 
     #[test]

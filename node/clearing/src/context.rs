@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use tercet_proto::client::{Client, ClientError, Found, Statement};
 use tercet_proto::limits::{MAX_ACCOUNT_PAGE, MAX_BALANCE_PAGE};
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
 use crate::failure::Failure;
@@ -187,6 +188,11 @@ pub type Progress = Box<dyn Fn(u64) + Send + Sync>;
 pub trait Host: Send + Sync {
     /// Tells the user something that does not stop the work.
     fn warn(&self, message: &str);
+
+    /// The message about a risk or a doubt, with what this program's user can do about its cause.
+    fn advise(&self, objection: &Refusal) -> String {
+        objection.message.clone()
+    }
 
     /// Seconds since 1970. Only warnings, and the time in an answer without any entry, depend on it.
     fn now_s(&self) -> i64;

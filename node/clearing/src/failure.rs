@@ -4,10 +4,8 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use tercet_proto::client::ClientError;
-use tercet_proto::reason::{Outcome, Reason};
-use tercet_proto::refusal::Refusal;
-
-use crate::typed::currency_hint;
+use tercet_proto::reason::Outcome;
+use tercet_proto::refusal::{CAUSE, Refusal};
 
 /// What a failure means for the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,32 +102,12 @@ pub fn closed_local_port(why: &str) -> Option<&str> {
     (is_loopback || address.starts_with("localhost:")).then_some(address)
 }
 
-/// What to do at the command line, for reasons whose messages do not say so.
-fn advice_for(refusal: &Refusal) -> Option<&'static str> {
-    Some(match refusal.reason {
-        Reason::JournalNotFound => "`tercet journal list` shows the journals",
-        Reason::JournalExists => "choose another name, or see what `tercet journal amend` can change",
-        Reason::SessionsUnused if refusal.message == refusal.reason.describe() => {
-            "positions and settlement need a journal made with `tercet journal create --sessions`"
-        }
-        _ => return None,
-    })
-}
-
 /// `REASON: field: message (seq 7, key x)`
 pub fn describe_refusal(refusal: &Refusal) -> String {
     let mut text = format!("{}: {refusal}", refusal.reason.as_str());
-    if refusal.reason == Reason::CurrencyUnknown {
-        // Such a message begins with the code. Its advice to add the currency would be wrong for a nickname.
-        let hint = currency_hint(refusal.message.split(' ').next().unwrap_or_default().trim_matches('"'));
-        if !hint.is_empty() {
-            text.truncate(text.find("; ").unwrap_or(text.len()));
-            text.push_str(&hint);
-        }
-    }
-    if !refusal.metadata.is_empty() && !refusal.metadata.contains_key("doubt") {
-        let facts: Vec<String> =
-            refusal.metadata.iter().map(|(key, value)| format!("{key} {value}")).collect();
+    let facts = refusal.metadata.iter().filter(|(key, _)| *key != CAUSE);
+    let facts: Vec<String> = facts.map(|(key, value)| format!("{key} {value}")).collect();
+    if !facts.is_empty() && !refusal.metadata.contains_key("doubt") {
         text.push_str(&format!(" ({})", facts.join(", ")));
     }
     if let Some(doubt) = refusal.metadata.get("doubt") {
@@ -137,8 +115,6 @@ pub fn describe_refusal(refusal: &Refusal) -> String {
         text.push_str(&format!(
             " it is meant, an operator can override that with --anyway={doubt} --reason TEXT"
         ));
-    } else if let Some(advice) = advice_for(refusal) {
-        text = format!("{}; {advice}", text.trim_end_matches('.'));
     }
     // The names in it were chosen by other people, so hidden characters are escaped.
     tercet_proto::text::shown(&text).into_owned()

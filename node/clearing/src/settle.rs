@@ -43,6 +43,7 @@ mod shares;
 mod sources;
 mod stages;
 mod step;
+mod suspect;
 #[cfg(test)]
 mod tests;
 mod trust;

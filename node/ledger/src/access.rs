@@ -130,7 +130,7 @@ impl Denied {
         };
         match self.serial.as_ref().filter(|serial| !is_serial(serial)) {
             Some(serial) => {
-                Err(format!("serial {serial:?} is no certificate's: `tercet certs show DIR` says it"))
+                Err(format!("serial {serial:?} is no certificate's: a serial number has hexadecimal digits"))
             }
             None => Ok(()),
         }

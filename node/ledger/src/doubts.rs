@@ -10,7 +10,7 @@ use tercet_base::hex;
 use tercet_calendar::{days_between, has_begun};
 use tercet_proto::canonical::{BusinessDate, sha256};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 
@@ -126,6 +126,7 @@ impl Finding {
     #[must_use]
     pub fn refusal(&self, waiver_key: &str) -> Refusal {
         Refusal::new(Reason::ConditionFailed, "", &*self.message)
+            .because((self.doubt == Doubt::OpenRecovery).then_some(Cause::RecoveryOpen))
             .with("doubt", self.doubt.to_string())
             .with("subject", &*self.subject)
             .with("waiver_key", waiver_key)
@@ -184,7 +185,7 @@ impl Ending {
         let (days, weekdays) = days_between(closing, next);
         if weekdays > HOLIDAYS_IN_A_ROW {
             let why = format!(
-                "{closing} to {next} passes over {days} days, and none of them can be a business date afterwards: are they holidays, or is --next mistyped?"
+                "{closing} to {next} passes over {days} days, and none of them can be a business date afterwards: are they holidays, or is the next date mistyped?"
             );
             found.push(finding(Doubt::SkippedDays, why));
         }
@@ -200,7 +201,9 @@ impl Ending {
         (!recovery.is_empty()).then(|| Finding {
             doubt: Doubt::OpenRecovery,
             subject: format!("{self}{DURING}recovery {recovery}"),
-            message: format!("a recovery is open, so acknowledged payments may be missing that belong before {self}; `tercet recovery status` names the next step"),
+            message: format!(
+                "a recovery is open, so acknowledged payments may be missing that belong before {self}"
+            ),
         })
     }
 }

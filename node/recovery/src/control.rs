@@ -9,6 +9,7 @@ use futures::future::join_all;
 use tercet_clearing::{Journals, Reply};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Cause;
 use tercet_proto::v1;
 use tercet_proto::views::NodeView;
 
@@ -107,10 +108,11 @@ pub async fn ask_all(client: &Client, nodes: Vec<v1::NodeInfo>) -> Vec<NodeView>
     join_all(asked).await
 }
 
-/// Whether a node has refused a read because the record is damaged. Only the text tells that from other causes of RECOVERING.
+/// Whether a node has refused a read because the record is damaged. A node of release 0.5.0 says that only in its text.
 pub fn is_damage(error: &ClientError) -> bool {
     error.refusal().is_some_and(|refusal| {
-        refusal.reason == Reason::Recovering && refusal.to_string().contains("the stored bytes of index")
+        refusal.cause() == Some(Cause::RecordDamaged)
+            || refusal.reason == Reason::Recovering && refusal.message.contains("the stored bytes of index")
     })
 }
 

@@ -62,7 +62,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, join_all};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime, Membership, Topology};
 use tercet_storage::index::Index;
 use tercet_storage::mutants::Mutant;
@@ -377,7 +377,7 @@ impl Replica {
     /// A group does not start although its log is intact.
     pub async fn let_go(&self) -> Result<(), GroupError> {
         let why = format!("this node begins to take part in epoch {}", self.epochs.state().epoch.number);
-        self.stop_groups(&Held { reason: Reason::Recovering, why }).await;
+        self.stop_groups(&Held { reason: Reason::Recovering, why, cause: None }).await;
         for group in 0..self.groups.count() {
             let _one_at_a_time = self.groups.starting(group).await;
             self.groups.let_go(group, begin(self.params_of(group), None, self.groups.shared.clone()).await?);
@@ -519,6 +519,7 @@ pub fn not_read(error: &LogError) -> Refusal {
         _ => Reason::Internal,
     };
     Refusal::new(reason, "", error.to_string())
+        .because(matches!(error, LogError::Rot { .. }).then_some(Cause::RecordDamaged))
 }
 
 /// Converts the topology's `[durability]` section into placement's policy.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tercet_health::{Group, Member, Safety, State, confirm, own_state};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::views::NodeView;
@@ -143,9 +143,9 @@ pub(crate) async fn ensure_deniable(node: &Node, table: &Table) -> Result<(), Re
     let is_hit = |group: &&Group| !goes_on(group) && group.members.iter().any(is_lost);
     safety.groups.iter().find(is_hit).map_or(Ok(()), |group| {
         let why = format!(
-            "{}; start the others first, or give the denied node a new certificate; --force denies it all the same",
+            "{}; start the others first, or give the denied node a new certificate, unless it is to be denied by force",
             others(group, &denied)
         );
-        Err(Refusal::new(Reason::AccessRefused, "toml", why))
+        Err(Refusal::new(Reason::AccessRefused, "toml", why).because(Cause::DenialStopsGroup))
     })
 }

@@ -9,6 +9,7 @@ mod topology;
 use std::collections::BTreeSet;
 
 use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNTS};
+use tercet_proto::refusal::Cause;
 use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 use tercet_storage::SegmentLog;
@@ -66,7 +67,10 @@ impl Node {
                     }
                     groups.push(status);
                 }
-                Standing::Held(held) => {
+                Standing::Held(mut held) => {
+                    if held.cause == Some(Cause::TakeoverBegun) {
+                        held.why += ": go on with `tercet takeover --resume`, or give it up with --abort";
+                    }
                     let status = quarantined_status(self.log(), group, held.why);
                     let role = if epoch.standing == InEpoch::Fenced {
                         GroupRole::Fenced

@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 
 use super::compare::{NODE_ADDED, NODE_ROLE, SITES};
 use super::{Agreed, AgreedNode, Difference, Role, Zone, differences, may_follow};
+use crate::reason::Reason;
+use crate::refusal::{Cause, Refusal};
 
 /// The members of the cluster's groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,7 +51,8 @@ pub fn may_revise(now: &Agreed, next: &Agreed) -> Result<(), Vec<Difference>> {
 ///
 /// # Errors
 /// Every field that is in the way, and what to do about it.
-pub fn revise(now: &Agreed, file: &Agreed, membership: &Membership) -> Result<Revision, String> {
+pub fn revise(now: &Agreed, file: &Agreed, membership: &Membership) -> Result<Revision, Refusal> {
+    let (mut to_promote, mut to_remove) = (Vec::new(), Vec::new());
     let mut next = file.clone();
     let mut refused = Vec::new();
     for node in &mut next.nodes {
@@ -60,8 +63,9 @@ pub fn revise(now: &Agreed, file: &Agreed, membership: &Membership) -> Result<Re
             (Role::Learner, Role::Voter) => {
                 let name = &node.name;
                 refused.push(format!(
-                    "nodes[{name}].role: {name} does not vote: declare it as a learner until `tercet member promote {name}`"
+                    "nodes[{name}].role: {name} does not vote: declare it as a learner until it is promoted"
                 ));
+                to_promote.push(name.clone());
                 Role::Learner
             }
             (known, _) => known,
@@ -70,9 +74,8 @@ pub fn revise(now: &Agreed, file: &Agreed, membership: &Membership) -> Result<Re
     for node in now.nodes.iter().filter(|node| file.node(node.id).is_none()) {
         let name = &node.name;
         if membership.members.contains(&node.id) {
-            refused.push(format!(
-                "nodes[{name}]: the file lacks it, and it is a member: `tercet member remove {name}` first"
-            ));
+            refused.push(format!("nodes[{name}]: the file lacks it, and it is a member"));
+            to_remove.push(name.clone());
         }
         let role = if node.role == Role::Voter { Role::Former } else { node.role };
         next.nodes.push(AgreedNode { role, ..node.clone() });
@@ -92,7 +95,13 @@ pub fn revise(now: &Agreed, file: &Agreed, membership: &Membership) -> Result<Re
         refused.extend(fixed.iter().map(never));
     }
     if !refused.is_empty() {
-        return Err(refused.join("; "));
+        let mut refusal = Refusal::new(Reason::TopologyRefused, "topology", refused.join("; "));
+        for (key, names) in [("to_promote", to_promote), ("to_remove", to_remove)] {
+            if !names.is_empty() {
+                refusal = refusal.because(Cause::MembersDiffer).with(key, names.join(","));
+            }
+        }
+        return Err(refusal);
     }
     Ok(Revision { changed: changes(now, &next, file), next })
 }
@@ -193,7 +202,8 @@ mod tests {
         assert!(may_follow(&first, &second).is_err(), "a new site needs level 2");
 
         let early = revise(&second, &moved().agreed(), &voting(&[1, 2, 3, 4, 5])).unwrap_err();
-        assert!(early.contains("member promote d1") && early.contains("member remove c1"), "{early}");
+        assert_eq!(early.cause(), Some(Cause::MembersDiffer));
+        assert_eq!([&early.metadata["to_promote"], &early.metadata["to_remove"]], ["d1", "c1"]);
 
         let members = voting(&[1, 2, 3, 4, 6]);
         let Revision { next, changed } = revise(&second, &moved().agreed(), &members).unwrap();
@@ -215,7 +225,7 @@ mod tests {
             let mut file = grown();
             file.nodes[4].role = Role::Learner;
             edit(&mut file);
-            revise(&now, &file.agreed(), &members).err().unwrap_or_default()
+            revise(&now, &file.agreed(), &members).err().map(|refusal| refusal.message).unwrap_or_default()
         };
         assert_eq!(refused(|_| ()), "", "it may come back as it was");
         assert!(refused(|file| file.nodes[4].id = 7).contains("nodes[c1].id"));

@@ -27,7 +27,6 @@ use super::input::Reader;
 use super::names::{Doubt, doubts, is_placeholder};
 use super::production::is_overridden;
 use super::relays::Relays;
-use super::send::refused_entry;
 use crate::context::{Host, Work};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;
@@ -326,7 +325,7 @@ async fn declare(
             continue;
         }
         let refused = error.refusal().filter(|refusal| refusal.reason != Reason::PermissionDenied);
-        let at = refused.and_then(refused_entry).filter(|at| *at < accounts.len());
+        let at = refused.and_then(Refusal::entry).filter(|at| *at < accounts.len());
         let Some((Refusal { reason, message, .. }, at)) = refused.zip(at) else { return Err(error.into()) };
         let (name, role) = accounts.remove(at);
         if role != Role::Position {

@@ -36,11 +36,6 @@ const READ_AHEAD: u64 = 16;
 /// After an unknown outcome, the import goes on only if the journal answers a read in this time.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The position in its request of the entry that a refusal is about.
-pub(super) fn refused_entry(refusal: &Refusal) -> Option<usize> {
-    refusal.field.strip_prefix("entries[")?.split_once(']')?.0.parse().ok()
-}
-
 /// Whether the request is booked if it asks for RECORD. The journal reports a taken key before any of these reasons.
 fn is_recordable(reason: Reason) -> bool {
     reason == Reason::EntryRefused || EntryResult::recorded(Refused::new(reason)).is_some()
@@ -160,7 +155,7 @@ impl<'b> Sender<'b> {
                     true
                 }
                 Err(ClientError::Refused(refusal)) => {
-                    let culprit = refused_entry(&refusal).or_else(|| self.denied_draft(slots, &refusal));
+                    let culprit = refusal.entry().or_else(|| self.denied_draft(slots, &refusal));
                     let mut waiting = slots.iter_mut().filter(|slot| slot.draft().is_some());
                     let is_malformed = refusal.reason.is_malformed();
                     // Only a malformed entry cannot have been booked by an earlier attempt.
@@ -226,7 +221,7 @@ impl<'b> Sender<'b> {
         let seq = refusal.metadata.get("seq").and_then(|text| text.parse().ok());
         // Only a draft that goes alone has further entries.
         let drafts = slots.iter_mut().filter_map(Slot::draft_mut);
-        let draft = refused_entry(&refusal).and_then(|at| drafts.take(at + 1).last());
+        let draft = refusal.entry().and_then(|at| drafts.take(at + 1).last());
         let Some((draft, seq)) = draft.zip(seq) else { return Err(Failure::refused(refusal)) };
         let Some(first) = self.books.read(seq, seq).try_next().await? else { return Ok(false) };
         draft.bar = judge_refusal(draft, &first);

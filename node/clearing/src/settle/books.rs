@@ -10,7 +10,7 @@ use tercet_ledger::access::Table;
 use tercet_proto::canonical::{Hash, sha256};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
@@ -120,10 +120,13 @@ impl<'a> Books<'a> {
         let session = client.session(journal, number).await?;
         if !session.closed {
             let number = session.number;
-            let why = format!(
-                "session {number} is open: run `tercet session close {number} --journal {journal}` first"
-            );
-            return Err(refused(Reason::SessionOpen, why));
+            let refusal = Refusal::new(Reason::SessionOpen, "", format!("session {number} is open"));
+            return Err(Failure::refused(
+                refusal
+                    .because(Cause::SessionOpen)
+                    .with("journal", journal)
+                    .with("session", number.to_string()),
+            ));
         }
         Self::load_any(context, order).await
     }
@@ -243,11 +246,16 @@ impl<'a> Books<'a> {
     pub(super) fn currency(&self, asked: Option<&String>) -> Result<String, Failure> {
         match self.currencies(asked.map_or(&[], std::slice::from_ref))?.as_slice() {
             [only] => Ok(only.clone()),
-            all => Err(Failure::input(format!(
-                "session {} has {}: choose with --currency",
-                self.session.number,
-                all.join(", ")
-            ))),
+            all => {
+                let message = format!(
+                    "session {} has {}, and no currency is chosen",
+                    self.session.number,
+                    all.join(", ")
+                );
+                let refusal =
+                    Refusal::new(Reason::RequestMalformed, "", &*message).because(Cause::SeveralCurrencies);
+                Err(Failure { refusal: Some(Box::new(refusal)), ..Failure::input(message) })
+            }
         }
     }
 
@@ -262,7 +270,9 @@ impl<'a> Books<'a> {
             self.journal.currencies.iter().map(|currency| &currency.code).collect();
         if let Some(unknown) = asked.iter().find(|code| !known.contains(code)) {
             let why = format!("{} is not a currency of journal {}", quote(unknown), self.journal.name);
-            return Err(refused(Reason::CurrencyUnknown, why));
+            return Err(Failure::refused(
+                Refusal::new(Reason::CurrencyUnknown, "", why).with("currency", unknown),
+            ));
         }
         let has_moved =
             |row: &&v1::Position| !row.participant.is_empty() && (row.debits != "0" || row.credits != "0");
@@ -288,11 +298,14 @@ impl<'a> Books<'a> {
         let nets = self.by_account(&self.session, &self.positions, currency).await?;
         if self.houses.is_empty() && !nets.is_empty() {
             let name = &self.journal.name;
-            let why = format!(
-                "journal {name} has no SETTLEMENT account: declare one, for example with \
-                 `tercet account declare SETTLEMENT --journal {name} --role settlement --participant {DEFAULT_HOUSE}`"
-            );
-            return Err(refused(Reason::AccountUnknown, why));
+            let refusal =
+                Refusal::new(Reason::AccountUnknown, "", format!("journal {name} has no SETTLEMENT account"));
+            return Err(Failure::refused(
+                refusal
+                    .because(Cause::NoSettlementAccount)
+                    .with("journal", name)
+                    .with("participant", DEFAULT_HOUSE),
+            ));
         }
         if count_parts(&nets) > MAX_PARTS
             || self.subject(currency).final_entries(&nets, "", ("", 0)).len() > MAX_ENTRIES

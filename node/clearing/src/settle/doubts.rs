@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use tercet_proto::refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
@@ -12,6 +13,7 @@ use time::{Date, OffsetDateTime};
 
 use super::books::{Books, stage_in};
 use super::exposure::{Exposure, Item, Standing};
+use super::findings::objection;
 use super::findings::{Cause, Findings};
 use super::record::Record;
 use crate::failure::Failure;
@@ -58,7 +60,8 @@ pub(super) fn of_value_date(books: &Books<'_>, date: &str, is_given: bool, found
         found.risks.add(Cause::ValueDate, format!("the value date {date} is more than {MAX_DAYS_AHEAD} days after the journal's business date {now}"
         ));
     } else if is_over(date, now, (&date_in(books, 0), &date_in(books, -12))) {
-        found.doubts.add(Cause::ValueDate, format!("the value date {date} is past, so the central bank may refuse it; --value-date gives another the first time"));
+        let why = format!("the value date {date} is past, so the central bank may refuse it");
+        found.doubts.add(Cause::ValueDate, books.host.advise(&objection(refusal::Cause::ValueDatePast, why)));
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use tercet_proto::refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::get_entry_request::By;
@@ -13,6 +14,7 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, balance_of, by_participant, participant_of, stage_in};
+use super::findings::objection;
 use super::findings::{Cause, Findings};
 use super::load;
 use super::plan::Nets;
@@ -97,10 +99,6 @@ impl Exposure {
             {
                 add(bank, *net, date.clone().map_or(Standing::Closed, Standing::Prepared));
             }
-            record
-                .suspects
-                .iter()
-                .for_each(|why| _ = exposure.found.risks.add(Cause::SuspectRecord, why.clone()));
         }
         exposure.items.retain(|item| item.net != 0);
         exposure.items.sort_by(|one, other| one.participant.cmp(&other.participant));
@@ -135,6 +133,9 @@ impl Exposure {
         }
         let settlements: Vec<_> = stream::iter(reads).buffered(SETTLEMENTS_IN_FLIGHT).try_collect().await?;
         let mut exposure = Self::of(&books.names, &settlements);
+        for suspect in settlements.iter().flat_map(|settlement| &settlement.record.suspects) {
+            exposure.found.risks.add_suspect(books.host, suspect);
+        }
         exposure.note_records(books, sessions, &settlements);
         for (account, claim) in books
             .internal
@@ -200,10 +201,12 @@ impl Exposure {
         if balance != total(&debts) {
             let [shown, recorded] = [balance, total(&debts)].map(|net| books.money(-net, currency));
             let why = format!(
-                "{} shows a debt of {shown}, and the covers and repayments leave {recorded}, which counts: `tercet reverse` undoes a wrong posting",
+                "{} shows a debt of {shown}, and the covers and repayments leave {recorded}, which counts",
                 quote(account)
             );
-            self.found.doubts.add(Cause::SuspectRecord, why);
+            self.found
+                .doubts
+                .add(Cause::SuspectRecord, books.host.advise(&objection(refusal::Cause::DebtDiffers, why)));
         }
         Ok(())
     }

@@ -4,23 +4,52 @@ use std::collections::BTreeMap;
 
 use tercet_base::hex;
 use tercet_proto::canonical::sha256;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::{self, Refusal};
 use tercet_proto::v1::SettlementRisk;
 pub(super) use tercet_proto::v1::settlement_risk::Kind as Cause;
 
 use super::books::Books;
+use super::suspect::Suspect;
 use crate::context::Host;
 use crate::failure::{Failure, FailureKind};
 use crate::overrides::{Doubt, Finding};
 
+/// What speaks against a step, for [`Host::advise`].
+pub(super) fn objection(cause: refusal::Cause, why: String) -> Refusal {
+    Refusal::new(Reason::SettlementMismatch, "", why).because(cause)
+}
+
+/// A risk or a doubt.
+#[derive(Debug, Clone)]
+pub(super) struct Risk {
+    pub(super) told: SettlementRisk,
+    /// What the key of its waiver is made from, if it has no participant. None: its message, which then must never change.
+    case: Option<String>,
+}
+
 #[derive(Debug, Clone, Default)]
-pub(super) struct List(pub(super) Vec<SettlementRisk>);
+pub(super) struct List(pub(super) Vec<Risk>);
 
 impl List {
     /// Adds a finding, and returns it for its details.
     pub(super) fn add(&mut self, cause: Cause, message: String) -> Details<'_> {
         let at = self.0.len();
-        self.0.push(SettlementRisk { kind: cause.into(), message, ..Default::default() });
-        Details(&mut self.0[at])
+        self.0.push(Risk {
+            told: SettlementRisk { kind: cause.into(), message, ..Default::default() },
+            case: None,
+        });
+        Details(&mut self.0[at].told)
+    }
+
+    /// Adds a record that waits for an operator's decision.
+    pub(super) fn add_suspect(&mut self, host: &dyn Host, suspect: &Suspect) {
+        let told = SettlementRisk {
+            kind: Cause::SuspectRecord.into(),
+            message: host.advise(&suspect.objection()),
+            ..Default::default()
+        };
+        self.0.push(Risk { told, case: Some(suspect.waiver_case()) });
     }
 
     /// Adds a finding about a step that PlanSettlement does not plan.
@@ -30,27 +59,28 @@ impl List {
 
     /// One finding for each kind of risk. Its subject covers the banks concerned, so a waiver does not extend to one that defaults later.
     pub(super) fn by_doubt(&self, step: &str) -> Vec<Finding> {
-        let mut kinds = BTreeMap::<Doubt, Vec<&SettlementRisk>>::new();
-        self.0.iter().for_each(|risk| kinds.entry(doubt_of(risk)).or_default().push(risk));
-        let case = |risk: &&SettlementRisk| match &*risk.participant {
-            "" => format!("{}\0", risk.message),
+        let mut kinds = BTreeMap::<Doubt, Vec<&Risk>>::new();
+        self.0.iter().for_each(|risk| kinds.entry(doubt_of(&risk.told)).or_default().push(risk));
+        let case = |Risk { told: risk, case }: &Risk| match &*risk.participant {
+            "" => format!("{}\0", case.as_ref().unwrap_or(&risk.message)),
             bank => format!("{bank}\0{}\0{}\0", risk.session, risk.currency),
         };
-        let finding = |(doubt, risks): (Doubt, Vec<&SettlementRisk>)| {
-            let cases = hex::encode(&sha256(risks.iter().map(case).collect::<String>().as_bytes())[..8]);
+        let finding = |(doubt, risks): (Doubt, Vec<&Risk>)| {
+            let cases =
+                hex::encode(&sha256(risks.iter().copied().map(case).collect::<String>().as_bytes())[..8]);
             let is_about_step = matches!(doubt, Doubt::NoRemoteSite | Doubt::Restored);
             let subject = if is_about_step { step.to_owned() } else { format!("{step}, case {cases}") };
             Finding {
                 doubt,
                 subject,
-                message: risks.iter().map(|risk| &*risk.message).collect::<Vec<_>>().join("; "),
+                message: risks.iter().map(|risk| &*risk.told.message).collect::<Vec<_>>().join("; "),
             }
         };
         kinds.into_iter().map(finding).collect()
     }
 
     pub(super) fn messages(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(|finding| finding.message.clone())
+        self.0.iter().map(|risk| risk.told.message.clone())
     }
 }
 
@@ -89,8 +119,10 @@ impl Findings {
         self.doubts.messages().chain(self.risks.messages()).collect()
     }
 
-    pub(super) fn into_proto(self) -> impl Iterator<Item = SettlementRisk> {
-        self.risks.0.into_iter().map(|risk| SettlementRisk { blocks: true, ..risk }).chain(self.doubts.0)
+    /// The risks, which block, and then the doubts.
+    pub(super) fn into_plan(mut self) -> impl Iterator<Item = Risk> {
+        self.risks.0.iter_mut().for_each(|risk| risk.told.blocks = true);
+        self.risks.0.into_iter().chain(self.doubts.0)
     }
 }
 

@@ -15,6 +15,7 @@ use super::books::{Books, refused, settlement_in};
 use super::claims::{claim_account, postings_of};
 use super::deed::Deed;
 use super::record::{Record, Step, Terms};
+use super::suspect::Suspect;
 use super::trust::{Decision, against_author, decision_on, describe};
 use crate::failure::Failure;
 use crate::once::{self, numbered};
@@ -32,7 +33,8 @@ pub(super) async fn load(books: &Books<'_>, currency: &str) -> Result<Record, Fa
     if record.suspects.is_empty() {
         Ok(record)
     } else {
-        Err(refused(Reason::SettlementMismatch, record.suspects.join("; ")))
+        let whys = record.suspects.iter().map(|suspect| books.host.advise(&suspect.objection()));
+        Err(refused(Reason::SettlementMismatch, Vec::from_iter(whys).join("; ")))
     }
 }
 
@@ -68,11 +70,11 @@ pub(super) async fn read(
         let parts = record.steps.iter().flat_map(|step| &step.adjustments);
         let reversals: Vec<String> =
             parts.filter_map(|part| Some(part.undone.as_ref()?.by_seq.to_string())).collect();
-        record.suspects.push(format!(
-            "in session {}, {why}: give --reject-record for each wrong reversal, among seq {}",
-            session.number,
-            reversals.join(", ")
-        ));
+        record.suspects.push(Suspect::Reversals {
+            session: session.number,
+            why: why.to_string(),
+            seqs: reversals.join(", "),
+        });
     }
     Ok(record)
 }
@@ -98,16 +100,20 @@ async fn counts(
     books: &Books<'_>,
     stored: &v1::StoredEntry,
     fault: Option<String>,
-    suspects: &mut Vec<String>,
+    suspects: &mut Vec<Suspect>,
 ) -> Result<bool, Failure> {
     let (seq, name) = (stored.seq, describe(stored));
     let decision = decision_on(books, seq).await?;
     match (decision, &fault) {
-        (Some(Decision::Reject), _) => books.host.warn(&format!("{name} is ignored: an operator has rejected it")),
-        (None, Some(why)) => suspects.push(format!(
-            "{name} may be forged: {why}. Look at it with `tercet entry --journal {} --seq {seq}`, then give --accept-record {seq} or --reject-record {seq}",
- books.journal.name
-        )),
+        (Some(Decision::Reject), _) => {
+            books.host.warn(&format!("{name} is ignored: an operator has rejected it"))
+        }
+        (None, Some(why)) => suspects.push(Suspect::Forged {
+            journal: books.journal.name.clone(),
+            seq,
+            name,
+            why: why.clone(),
+        }),
         _ => {}
     }
     Ok(decision.map_or(fault.is_none(), |decision| decision == Decision::Accept))
@@ -117,7 +123,7 @@ async fn judge(
     books: &Books<'_>,
     mut step: Step,
     currency: &str,
-    suspects: &mut Vec<String>,
+    suspects: &mut Vec<Suspect>,
 ) -> Result<Step, Failure> {
     let (client, journal, movements) = (books.client, &books.journal.name, step.deed.movements());
     let key = step.stored.entry.as_ref().map_or("", |entry| &entry.key);

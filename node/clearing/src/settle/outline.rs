@@ -14,7 +14,7 @@ use tercet_proto::v1::settlement::Stage;
 use super::books::{Books, name_of, participant_of, refused, settlement_in, stage_in};
 use super::doubts::of_final;
 use super::exposure::Exposure;
-use super::findings::{Cause, Findings, List, doubt_of};
+use super::findings::{Cause, Findings, List, Risk, doubt_of};
 use super::order::Order;
 use super::place::{Attempts, Conditions, may_stay_in_city};
 use super::plan::{Nets, credit_of};
@@ -59,7 +59,7 @@ async fn attempt(
         risks.extend(
             prepare::assess(books, (&sessions, &exposure), (currency, &record, &nets), false)
                 .await?
-                .into_proto(),
+                .into_plan(),
         );
     }
     let is_city_enough = may_stay_in_city(books, &prepare::step_name(books, currency)).await?;
@@ -74,14 +74,14 @@ async fn attempt(
             .and_then(|stored| stored.entry.clone())
             .filter(|_| !placement.risks.0.is_empty() && !is_city_enough);
         prepare = again.map(|entry| geo::request(journal, vec![entry], Vec::new(), class));
-        risks.extend(placement.into_proto());
+        risks.extend(placement.into_plan());
     }
     if stage == Stage::Unspecified {
         let entries = vec![prepare::new_entry(books, currency, &record.terms).await?];
         let conditions = prepare::conditions(books, &exposure, currency, &record)?;
         prepare = Some(geo::request(journal, entries, conditions, class));
     } else if stage == Stage::Prepared {
-        risks.extend(of_final(books, &sessions, (currency, &record), reference)?.into_proto());
+        risks.extend(of_final(books, &sessions, (currency, &record), reference)?.into_plan());
     }
     if stage != Stage::Final && !reference.is_empty() {
         let entries = final_entries(books, (currency, &record), &nets, reference).await?;
@@ -90,16 +90,16 @@ async fn attempt(
         finalise =
             Some(geo::request(journal, entries, conditions.into_proto(), v1::DurabilityClass::Unspecified));
     }
-    risks.extend(of_programs(books, (currency, &record), &nets).await?.into_proto());
+    risks.extend(of_programs(books, (currency, &record), &nets).await?.into_plan());
     if books.journal.production {
         add_waivers(books, currency, &mut risks).await?;
     }
     // No waiver makes it right to move the nets in full.
     if stage == Stage::Prepared && !record.terms.sent.is_empty() {
         let mut found = Findings::default();
-        let why = "instructions were sent before a restore, so only the difference has to move: `tercet settle prepare` writes it";
+        let why = "instructions were sent before a restore, so only the difference has to move, and the nets do not show it";
         found.risks.add(Cause::Restored, why.to_owned());
-        risks.extend(found.into_proto());
+        risks.extend(found.into_plan());
     }
     let positions = books.by_participant(currency)?;
     let sum = |sign: i128| positions.values().map(|net| (sign * net).max(0)).sum::<i128>().to_string();
@@ -116,7 +116,7 @@ async fn attempt(
         pay_out: sum(1),
         prepare,
         finalise,
-        risks,
+        risks: risks.into_iter().map(|risk| risk.told).collect(),
         risks_omitted: 0,
     };
     Ok(fit_into(plan, MAX_RESPONSE_BYTES))
@@ -151,15 +151,15 @@ async fn of_placement(books: &Books<'_>, currency: &str, record: &Record) -> Res
 }
 
 /// Tells each blocking risk how it is waived, or that it blocks no more.
-async fn add_waivers(
-    books: &Books<'_>,
-    currency: &str,
-    risks: &mut [v1::SettlementRisk],
-) -> Result<(), Failure> {
-    let blocking = List(risks.iter().filter(|risk| risk.blocks).cloned().collect());
+async fn add_waivers(books: &Books<'_>, currency: &str, risks: &mut [Risk]) -> Result<(), Failure> {
+    let blocking = List(risks.iter().filter(|risk| risk.told.blocks).cloned().collect());
     for finding in blocking.by_doubt(&prepare::step_name(books, currency)) {
         let waiver = waiver(books.client, &books.journal, &finding).await?;
-        for risk in risks.iter_mut().filter(|risk| risk.blocks && doubt_of(risk) == finding.doubt) {
+        for risk in risks
+            .iter_mut()
+            .map(|risk| &mut risk.told)
+            .filter(|risk| risk.blocks && doubt_of(risk) == finding.doubt)
+        {
             risk.doubt = finding.doubt.to_string();
             match &waiver {
                 Waiver::Booked => risk.blocks = false,

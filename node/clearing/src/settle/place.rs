@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use tercet_ledger::doubts::without_remote_site;
 use tercet_proto::limits::MAX_CONDITIONS;
 use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::condition::{AccountUnchanged, BalanceAtLeast, Kind, SettlementAt};
 use tercet_proto::v1::settlement::Stage;
@@ -228,6 +229,10 @@ impl Host for Attempts<'_> {
         if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert(message.to_owned()) {
             self.outer.host.warn(message);
         }
+    }
+
+    fn advise(&self, objection: &Refusal) -> String {
+        self.outer.host.advise(objection)
     }
 
     fn now_s(&self) -> i64 {

@@ -16,6 +16,7 @@ use tercet_proto::v1::settlement::Stage;
 
 use super::deed::{Cover, Deed, Movement, Repay};
 use super::plan::{Nets, Subject};
+use super::suspect::Suspect;
 use super::waterfall::{Part, Shortfall};
 use crate::failure::{Failure, FailureKind};
 
@@ -63,7 +64,7 @@ pub(super) struct Record {
     /// How many keys of steps are used, also by entries that are none.
     pub(super) used: usize,
     /// Why some of its entries wait for an operator's decision. They count as rejected meanwhile.
-    pub(super) suspects: Vec<String>,
+    pub(super) suspects: Vec<Suspect>,
 }
 
 pub(super) fn payload(value: &impl Serialize) -> Result<bytes::Bytes, Failure> {

@@ -8,10 +8,12 @@
 
 use serde::{Deserialize, Serialize};
 use tercet_proto::reason::Reason;
+use tercet_proto::refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::books::{Books, refused};
+use super::books::Books;
+use super::findings::objection;
 use super::findings::{Cause, List};
 use super::order::AfterRestore;
 use super::record::payload;
@@ -77,10 +79,10 @@ impl AfterRestore {
         }
         let why = format!(
             "journal {} was restored from a backup, so the former cluster may have sent instructions for session {session}. Ask the central \
-             bank. Then give those files with --sent DIR, or say --none-sent; --last-sent SESSION says it once for all later sessions",
+             bank",
             books.journal.name
         );
-        Err(refused(Reason::SettlementMismatch, why))
+        Err(Failure::refused(objection(refusal::Cause::SentBeforeRestore, why)))
     }
 
     /// Records `--last-sent`, if that is news.

@@ -229,7 +229,9 @@ async fn zero_balances(
     let codes: Vec<&String> = codes.filter(|code| currency.is_empty() || *code == currency).collect();
     if codes.is_empty() {
         let why = format!("{} is not a currency of the journal", quote(currency));
-        return Err(Failure::refused(Refusal::new(Reason::CurrencyUnknown, "currency", why)));
+        return Err(Failure::refused(
+            Refusal::new(Reason::CurrencyUnknown, "currency", why).with("currency", currency),
+        ));
     }
     let rule = match client.account(&journal.name, account).await {
         Ok(declared) => declared.rule.unwrap_or_default(),

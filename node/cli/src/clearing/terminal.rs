@@ -2,7 +2,9 @@
 
 use tercet_clearing::{Context, Host, Progress, Work};
 use tercet_proto::client::Client;
+use tercet_proto::refusal::Refusal;
 
+use crate::common::advice::advised;
 use crate::common::output::{progress_bar, progress_bytes, progress_counter, warn};
 
 pub(super) struct Terminal;
@@ -10,6 +12,10 @@ pub(super) struct Terminal;
 impl Host for Terminal {
     fn warn(&self, message: &str) {
         warn(message);
+    }
+
+    fn advise(&self, objection: &Refusal) -> String {
+        advised(&objection.message, objection)
     }
 
     fn now_s(&self) -> i64 {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_proto::client::{Client, ClientError};
+use tercet_proto::refusal::Cause;
 use tercet_proto::v1;
 
 use crate::common::connect::EndpointArgs;
@@ -96,7 +97,7 @@ async fn raise_when_known(client: &Client, to: u32) -> Result<u32, ClientError> 
     loop {
         match client.raise_level(to).await {
             Err(ClientError::Refused(refusal))
-                if refusal.message.contains("has just started") && began.elapsed() < START_PATIENCE => {}
+                if refusal.cause() == Some(Cause::NodeJustStarted) && began.elapsed() < START_PATIENCE => {}
             answer => return answer.map(|raised| raised.level),
         }
         tokio::time::sleep(START_PAUSE).await;

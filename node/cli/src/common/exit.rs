@@ -7,13 +7,14 @@ use std::process::ExitCode;
 
 use serde_json::json;
 use tercet_clearing::FailureKind;
-pub use tercet_clearing::describe_refusal;
 use tercet_proto::client::ClientError;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::issue::IssueError;
 use tercet_proto::topology::TopologyError;
 use tercet_recovery::error::Error as RecoveryError;
 use tercet_replica::identity::IdentityError;
+
+use super::advice::advised;
 
 /// The exit codes, for `tercet --help`.
 pub const EXIT_CODES_HELP: &str = "\
@@ -74,6 +75,11 @@ impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
         Self::from(exit.code())
     }
+}
+
+/// `REASON: field: message (seq 7, key x); advice`
+pub fn describe_refusal(refusal: &Refusal) -> String {
+    advised(&tercet_clearing::describe_refusal(refusal), refusal)
 }
 
 /// Why a verb has failed.
@@ -185,6 +191,7 @@ impl From<tercet_clearing::Failure> for Failure {
             FailureKind::Verification => Exit::Verification,
             FailureKind::InPart => Exit::InPart,
         };
+        let message = refusal.as_ref().map(|refusal| advised(&message, refusal)).unwrap_or(message);
         Self { exit, message, refusal }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 
+use crate::common::advice::advised;
 use crate::common::checks;
 use crate::common::exit::Failure;
 use crate::common::views::NodeView;
@@ -51,7 +52,7 @@ pub(crate) async fn successors(
     for group in 0..topology.groups {
         let found = match client.move_leader(goal.request(group, true)).await {
             Ok(would) => Ok(would.leader),
-            Err(ClientError::Refused(refusal)) => Err(refusal.message),
+            Err(ClientError::Refused(refusal)) => Err(advised(&refusal.message, &refusal)),
             Err(error) => return Err(error.into()),
         };
         successors.push((group, found));

@@ -14,12 +14,13 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 use tercet_base::durable::Stream;
+use tercet_ledger::doubts::Ending;
 use tercet_ledger::ledger::names_of;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::receipt_to_json;
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1;
@@ -29,6 +30,7 @@ use tercet_proto::v1::{Consistency, DurabilityClass};
 use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
 use self::stale::Stale;
+use crate::common::advice::{advised, advised_for};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{
@@ -343,9 +345,12 @@ async fn append_all(
             ..Default::default()
         };
         let resent_before = client.resent_writes();
+        let is_ending = request.entries.first().and_then(Ending::by_entry).is_some();
         let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;
         for warning in &response.warnings {
-            warn(&format!("{}: {}", lines_of(&file, &batch), printable(warning)));
+            // An ending without conditions is warned of an open recovery, and of nothing else.
+            let warning = if is_ending { advised_for(warning, Cause::RecoveryOpen) } else { warning.clone() };
+            warn(&format!("{}: {}", lines_of(&file, &batch), printable(&warning)));
         }
         let was_resent = client.resent_writes() > resent_before;
         let has_refusals = is_kept && response.receipts.iter().any(|receipt| receipt.refused.is_some());
@@ -474,7 +479,7 @@ fn to_failure(error: ClientError, file: &str, batch: &Batch) -> Failure {
     let lines = lines_of(file, batch);
     let refused = match &error {
         ClientError::Refused(refusal) => describe_doubt(refusal)
-            .map(|text| format!("{lines}: {text}"))
+            .map(|text| format!("{lines}: {}", advised(&text, refusal)))
             .or_else(|| in_file(refusal, file, batch)),
         _ => None,
     };

@@ -17,6 +17,7 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{self, AccountsRule, Consistency, DurabilityClass};
 
+use crate::common::advice::advised;
 use crate::common::books::digits_of_typed;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
@@ -251,7 +252,7 @@ fn refused(refusal: Refusal) -> Failure {
         _ => "",
     };
     let message = describe_refusal(&Refusal::new(refusal.reason, argument, refusal.message.clone()));
-    Failure { message, ..Failure::refused(refusal) }
+    Failure { message: advised(&message, &refusal), ..Failure::refused(refusal) }
 }
 
 async fn failure_of(client: &Client, args: &PayArgs, error: ClientError) -> Failure {

@@ -2,9 +2,11 @@
 
 use clap::{ArgGroup, Args};
 use serde_json::json;
+use tercet_proto::refusal::Cause;
 use tercet_proto::roles::Standing;
 use tercet_proto::v1;
 
+use crate::common::advice::advised_for;
 use crate::common::approvals::{ApprovalArgs, call};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
@@ -102,7 +104,15 @@ pub(crate) async fn takeover(args: TakeoverArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let approval = args.approval.given()?.map(|(approval, _)| approval);
-    let done = client.take_over(v1::TakeoverRequest { approval, ..request }).await?;
+    let done = client.take_over(v1::TakeoverRequest { approval, ..request }).await.map_err(|error| {
+        // An unknown outcome keeps no facts of the last refusal. Resuming gives them again.
+        let may_have_begun = !error.is_definite() && args.destroyed.is_empty();
+        let mut failure = Failure::from(error);
+        if may_have_begun {
+            failure.message = advised_for(&failure.message, Cause::TakeoverBegun);
+        }
+        failure
+    })?;
     print(&if args.json {
         json!({ "epoch": done.epoch, "record": hex(&done.record) }).to_string()
     } else if args.destroyed.is_empty() {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message as _;
 use tercet_base::hex::encode as hex;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::topology::Role;
 use tercet_proto::v1::AbandonedHistory;
@@ -73,9 +73,8 @@ impl Abandoned {
     fn update(&mut self, change: AbandonedHistory, now_us: i64, records_ends: bool) -> Result<(), Refusal> {
         let Some((at, history)) = self.histories.iter_mut().find(|(_, history)| history.id == change.id)
         else {
-            let why =
-                format!("there is no history {}; `tercet recovery status` lists them", quote(&change.id));
-            return Err(Refusal::new(Reason::RequestMalformed, "id", why));
+            let why = format!("there is no history {}", quote(&change.id));
+            return Err(Refusal::new(Reason::RequestMalformed, "id", why).because(Cause::HistoryUnknown));
         };
         if records_ends {
             old_ends::apply(history, change, now_us);

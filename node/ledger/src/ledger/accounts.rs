@@ -238,7 +238,7 @@ impl Accounts {
         let participant = &**self.participant(known.participant);
         if rule.role != Role::Unspecified {
             let why = format!(
-                "the account is already declared, by seq {}; change its limits with `tercet account limit`, which sends an ACCOUNT entry without a role",
+                "the account is already declared, by seq {}; an ACCOUNT entry without a role changes its limits",
                 known.declared_seq
             );
             return Some(("role", why));

@@ -9,7 +9,7 @@ mod conflicts;
 use smallvec::SmallVec;
 use tercet_proto::canonical::{EntryResult, EntryView, Hash, HashedEntry, Refused};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_storage::mutants::Mutant;
@@ -252,10 +252,11 @@ impl<'a, 'p> Attempt<'a, 'p> {
             Some(known) if known.content == content && known.is_refused() && !records_refusals => {
                 self.refuse(|| {
                     let message = format!(
-                        "this entry was refused before, as seq {0}: `tercet entry --seq {0}` says why; to try again, use a new key",
+                        "this entry was refused before, as seq {}; to try again, use a new key",
                         known.seq()
                     );
                     Refusal::new(Reason::EntryRefused, format!("entries[{number}].key"), message)
+                        .because(Cause::RefusedBefore)
                         .with("key", entry.key())
                         .with("seq", known.seq().to_string())
                 });
@@ -420,6 +421,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             let refusal = self.journal.explain(refused, &entry.view).within(&format!("entries[{number}]"));
             let why = net.explain(refused).unwrap_or_default();
             Refusal { message: format!("on the net of the request, {why}"), ..refusal }
+                .because(net.cause(refused))
         });
         self.refuse(|| refusal.unwrap_or_else(|| Refused::new(Reason::LimitExceeded).refusal()));
     }

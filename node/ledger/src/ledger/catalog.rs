@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_proto::canonical::{CanonicalError, Reader};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::topology::{Agreed, Difference};
 
 use super::access::AccessText;
@@ -209,7 +209,7 @@ impl Catalog {
         }
         let less = speaking_less(&self.nodes, &cluster.topology, level, outside);
         if !less.is_empty() {
-            return refused(less);
+            return Err(Refusal::new(Reason::LevelRefused, "level", less).because(Cause::NodesBehind));
         }
         (cluster.version, cluster.level) = (version, level);
         self.changed.extend([cluster_pair(group, cluster)]);
@@ -427,10 +427,7 @@ fn speaking_less(
     if less.is_empty() {
         return String::new();
     }
-    format!(
-        "{}: start a newer version there, or take the node out with `tercet member remove`",
-        less.join(", ")
-    )
+    format!("{}: start a newer version there, or take the node out of the cluster", less.join(", "))
 }
 
 fn cluster_pair(group: u32, cluster: &Cluster) -> Pair {

@@ -3,7 +3,7 @@
 //! Invariant: every bank has its floors before the amendment, so the default floor changes no balance that exists then.
 
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
@@ -31,8 +31,9 @@ impl Journal {
     /// Refuses the amendment for the first thing that is missing.
     pub(super) fn ensure_ready_for_production(&self) -> Result<(), Refusal> {
         let refuse = |reason, why: &str| {
-            let why = format!("{why}; `tercet journal check {}` lists all that is missing", self.name);
-            Err(Refusal::new(reason, "amendment.production", why))
+            Err(Refusal::new(reason, "amendment.production", why)
+                .because(Cause::NotForProduction)
+                .with("journal", &*self.name))
         };
         if self.is_production() {
             return Ok(());

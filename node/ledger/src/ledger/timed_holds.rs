@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use tercet_proto::canonical::EntryView;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
@@ -70,8 +70,8 @@ impl Journal {
         if self.has_own_timeouts() || hold.extras().timeout_seconds().is_none() {
             return Ok(());
         }
-        let why = "the journal must permit that first: see `tercet journal amend --own-hold-timeouts`";
-        Err(Refusal::new(Reason::KindInvalid, "hold.timeout_seconds", why))
+        let why = "the journal must permit that first, by an amendment with own_hold_timeouts";
+        Err(Refusal::new(Reason::KindInvalid, "hold.timeout_seconds", why).because(Cause::OwnTimeoutsOff))
     }
 
     /// The holds behind the seq `after`, each with its own time-out.

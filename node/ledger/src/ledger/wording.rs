@@ -8,7 +8,7 @@ use std::ops::Range;
 use tercet_proto::canonical::{BodyView, CurrencySpec, EntryView, PostingView, Refused};
 use tercet_proto::money::format_amount;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::{quote, shown};
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
@@ -25,7 +25,7 @@ pub(super) fn refusal_of(refused: Refused, entry: &EntryView<'_>, currencies: &[
     };
     let mut refusal = refused.refusal();
     refusal.message = named.explain(refused).unwrap_or(refusal.message);
-    refusal
+    refusal.because(named.cause(refused))
 }
 
 /// Says that a refusal counts the earlier entries of its own request, which would have had the seqs `unbooked`. Otherwise the caller could take a
@@ -80,17 +80,18 @@ impl RefusedEntry<'_> {
         let after = if is_repeated { " after this entry's earlier postings" } else { "" };
         Some(match refused.reason {
             Reason::LimitExceeded => {
-                let (limit, advice) = self.limit_of(posting?);
+                let (limit, advice) = match self.limit_of(posting?) {
+                    Cause::DebitCap => ("debit cap", "wait for incoming funds"),
+                    Cause::Ceiling => ("ceiling", "pay out of the account first"),
+                    _ => ("limit", "hold less"),
+                };
                 format!("{} would exceed its {limit} by {}; {advice}", account?, amount?)
             }
-            Reason::AccountUnknown => format!(
-                "{} is not a declared account; check the name, or declare it with `tercet account declare`",
-                account?
-            ),
+            Reason::AccountUnknown => format!("{} is not a declared account; check the name", account?),
             Reason::AccountFrozen => {
-                format!("{} is frozen for {}s; `tercet account open` lifts the freeze", account?, side?)
+                format!("{} is frozen for {}s", account?, side?)
             }
-            Reason::AccountClosed => format!("{} is closed; `tercet account open` reopens it", account?),
+            Reason::AccountClosed => format!("{} is closed", account?),
             Reason::AccountNotEmpty => format!(
                 "{} still has a balance or open holds; bring its balances to zero and end its holds before closing it",
                 account?
@@ -124,15 +125,26 @@ impl RefusedEntry<'_> {
                 "the hold {} has only {} left to {} to {}{after}; post at most that amount",
                 target?, amount?, side?, account?
             ),
-            Reason::SessionClosed => {
-                "that session is not open; `tercet session list` shows the open ones".to_owned()
-            }
+            Reason::SessionClosed => "that session is not open".to_owned(),
             _ => return None,
         })
     }
 
-    /// The limit towards which the postings move the account of `posting`, and how to make room.
-    fn limit_of(&self, posting: &PostingView<'_>) -> (&'static str, &'static str) {
+    /// The cause that goes with [`RefusedEntry::explain`]. None: the reason says all.
+    #[must_use]
+    pub fn cause(&self, refused: Refused) -> Option<Cause> {
+        Some(match refused.reason {
+            Reason::LimitExceeded => self.limit_of(self.postings.get(usize::from(refused.posting?))?),
+            Reason::AccountUnknown => Cause::AccountUndeclared,
+            Reason::AccountFrozen => Cause::AccountFrozen,
+            Reason::AccountClosed => Cause::AccountClosed,
+            Reason::SessionClosed => Cause::SessionNotOpen,
+            _ => return None,
+        })
+    }
+
+    /// The limit towards which the postings move the account of `posting`.
+    fn limit_of(&self, posting: &PostingView<'_>) -> Cause {
         let sum = |side: Side| -> u128 {
             let place = (posting.account, posting.currency, side);
             let same = self.postings.iter().filter(|other| place_of(other) == place);
@@ -140,17 +152,11 @@ impl RefusedEntry<'_> {
         };
         let (debits, credits) = (sum(Side::Debit), sum(Side::Credit));
         if self.is_hold && debits > 0 && credits > 0 {
-            ("limit", "hold less, or change the limit with `tercet account limit`")
+            Cause::HoldLimit
         } else if debits > credits {
-            (
-                "debit cap",
-                "wait for incoming funds, or change the cap with `tercet account limit ACCOUNT --currency CODE --cap AMOUNT`",
-            )
+            Cause::DebitCap
         } else {
-            (
-                "ceiling",
-                "pay out of the account first, or change the limit with `tercet account limit ACCOUNT --currency CODE --ceiling AMOUNT`",
-            )
+            Cause::Ceiling
         }
     }
 

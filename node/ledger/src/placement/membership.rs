@@ -109,9 +109,7 @@ pub fn keeps_majority(now: &[Voter], next: &[Voter], there: &BTreeSet<u64>) -> R
         } else {
             continue;
         };
-        return Err(Weaker::Placement(format!(
-            "the loss of {what} would stop the group: `tercet failback` lets nodes vote together"
-        )));
+        return Err(Weaker::Placement(format!("the loss of {what} would stop the group")));
     }
     Ok(())
 }

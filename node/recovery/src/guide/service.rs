@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use tercet_ledger::epoch::{Epoch, Standing};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeView, steering};
@@ -48,7 +49,7 @@ pub async fn look<'v>(client: &dyn Control, views: &'v [NodeView]) -> Result<Ser
         return Ok(Service::Up(leader));
     }
     let survivor = survivor(views).ok_or(Error::NoAnswer)?;
-    let takeover = takeover(client, survivor).await?;
+    let takeover = takeover(client, views, survivor).await?;
     // A leader keeps its role after it has lost its majority. But it may also reach voters that the operator does not.
     if let (Some(leader), Takeover::Refused(_)) = (leader, &takeover) {
         let node = views.iter().find(|view| view.info.name == leader.node).unwrap_or(survivor);
@@ -84,7 +85,27 @@ fn survivor(views: &[NodeView]) -> Option<&NodeView> {
     views.iter().filter(|view| view.status.is_ok()).max_by_key(|view| view.status.as_ref().ok().map(rank))
 }
 
-async fn takeover(client: &dyn Control, survivor: &NodeView) -> Result<Takeover, Error> {
+/// The silent voter of the surviving site that a refused plan has to give up explicitly. `without` are given up already.
+///
+/// A node of release 0.5.0 names no cause. It asks for this at a site without a majority of the voters, so the operator's view stands in
+/// for its own. If it does hear that voter, its next plan shows a sign of life.
+fn to_give_up(
+    refusal: &Refusal,
+    views: &[NodeView],
+    survivor: &v1::NodeInfo,
+    without: &[String],
+) -> Option<String> {
+    let is_new = |node: &&String| !without.contains(node);
+    if let Some(cause) = refusal.cause() {
+        return refusal.metadata.get("node").filter(|_| cause == Cause::VoterSilent).filter(is_new).cloned();
+    }
+    let voters = || views.iter().filter(|view| view.info.is_voter());
+    let site = || voters().filter(|view| view.info.site == survivor.site);
+    let is_remote = site().count() * 2 <= voters().count();
+    site().filter(|view| is_remote && view.status.is_err()).map(|view| &view.info.name).find(is_new).cloned()
+}
+
+async fn takeover(client: &dyn Control, views: &[NodeView], survivor: &NodeView) -> Result<Takeover, Error> {
     let has_begun =
         |status: &v1::NodeStatus| matches!(status.standing(), Some(Standing::Pledged | Standing::Adopting));
     if survivor.status.as_ref().is_ok_and(has_begun) {
@@ -95,9 +116,7 @@ async fn takeover(client: &dyn Control, survivor: &NodeView) -> Result<Takeover,
     loop {
         let plan = match client.plan_takeover(choices.clone()).await {
             Err(ClientError::Refused(refusal)) if refusal.reason == Reason::TakeoverRefused => {
-                // The refusal names a silent voter of the surviving site, which has to be given up explicitly.
-                let silent = refusal.message.rsplit_once("--without ").map(|(_, node)| node.to_owned());
-                let Some(silent) = silent.filter(|node| !choices.without.contains(node)) else {
+                let Some(silent) = to_give_up(&refusal, views, &survivor.info, &choices.without) else {
                     return Ok(Takeover::Refused(refusal.message));
                 };
                 choices.without.push(silent);
@@ -179,4 +198,37 @@ pub fn failback<'v>(views: &'v [NodeView], leader: &'v v1::NodeStatus) -> Option
     let zones: BTreeSet<&str> =
         joining.iter().filter(|view| view.status.is_ok()).map(|view| view.info.zone.as_str()).collect();
     Some(Failback::Fence { unfenced, may_vote: if zones.len() > 1 { joining } else { Vec::new() } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_voter_to_give_up_is_the_one_that_the_node_names_or_else_a_silent_one_of_the_remote_site() {
+        let view = |(name, answers): (&str, bool)| NodeView {
+            info: v1::NodeInfo {
+                name: name.to_owned(),
+                site: if name.starts_with('c') { "west" } else { "east" }.to_owned(),
+                role: "voter".to_owned(),
+                ..Default::default()
+            },
+            status: if answers { Ok(Default::default()) } else { Err("no answer".to_owned()) },
+        };
+        let views = [("c1", true), ("c2", false), ("a1", true), ("a2", false), ("b1", false)].map(view);
+        let (c1, a1) = (&views[0].info, &views[2].info);
+        let released = Refusal::new(Reason::TakeoverRefused, "", "give it up with --without b1");
+        let named = |cause| released.clone().because(cause).with("node", "c3");
+        for (what, refusal, survivor, without, expected) in [
+            ("it is named", named(Cause::VoterSilent), c1, None, Some("c3")),
+            ("it is named again", named(Cause::VoterSilent), c1, Some("c3"), None),
+            ("another cause", named(Cause::PledgeMissing), c1, None, None),
+            ("no cause", released.clone(), c1, None, Some("c2")),
+            ("no cause, and none is left", released.clone(), c1, Some("c2"), None),
+            ("no cause in the city", released.clone(), a1, None, None),
+        ] {
+            let without = Vec::from_iter(without.map(str::to_owned));
+            assert_eq!(to_give_up(&refusal, &views, survivor, &without).as_deref(), expected, "{what}");
+        }
+    }
 }

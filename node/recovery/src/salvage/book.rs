@@ -5,7 +5,6 @@
 
 use std::collections::HashSet;
 
-use tercet_clearing::describe_refusal;
 use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::{Reason, Retry};
@@ -16,6 +15,7 @@ use tercet_replica::succession::salvage::{Evidence, History};
 
 use super::decide::{Action, Decisions, ask, name_of};
 use super::outcome::{Judge, sets_timeout};
+use super::output::Output;
 use super::present::Listed;
 use super::repeat::is_repeated;
 use super::survey::{Line, survey};
@@ -58,6 +58,7 @@ pub(super) struct Missing {
 struct Pass<'a> {
     client: &'a dyn Control,
     decisions: &'a Decisions,
+    output: &'a dyn Output,
     tally: Tally,
     /// The journals with an entry that is not decided.
     incomplete: HashSet<String>,
@@ -208,14 +209,10 @@ impl Pass<'_> {
             }
             Err(cause) => return Err(Error::Booking { entry: name_of(&request[positions[0]].old), cause }),
         };
-        let number = refusal
-            .field
-            .strip_prefix("entries[")
-            .and_then(|rest| rest.split_once(']')?.0.parse::<usize>().ok());
-        let at = *number.and_then(|number| positions.get(number)).unwrap_or(&positions[0]);
+        let at = *refusal.entry().and_then(|number| positions.get(number)).unwrap_or(&positions[0]);
         let why = format!(
             "the journal refuses it: {}. Remove the cause, and repeat the command",
-            describe_refusal(&refusal)
+            self.output.describe(&refusal)
         );
         Ok(Some((at, ask(&request[at].old, &why, ""))))
     }
@@ -259,6 +256,7 @@ pub(super) async fn book(
     groups: &[History<'_>],
     decisions: &Decisions,
     total: &mut Tally,
+    output: &dyn Output,
 ) -> Result<(), Error> {
     if !decisions.is_dropped {
         create_journals(client, groups, total).await?;
@@ -267,6 +265,7 @@ pub(super) async fn book(
         let mut pass = Pass {
             client,
             decisions,
+            output,
             tally: Tally::default(),
             incomplete: HashSet::new(),
             halted: HashSet::new(),

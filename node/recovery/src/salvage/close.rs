@@ -17,7 +17,7 @@ use tercet_replica::succession::salvage::Evidence;
 use super::book::{LeftOut, Missing, Tally, book, missing};
 use super::changes::{CLUSTER, Change, lost_changes};
 use super::coverage::Coverage;
-use super::decide::{Decisions, PASSED_OVER_BEFORE, covers, matches, name_of, transaction_named};
+use super::decide::{Decisions, covers, matches, name_of, transaction_named, was_passed_over};
 use super::order::Order;
 use super::output::{Event, Output};
 use super::sources::{Replayed, left_out, lost_records};
@@ -201,11 +201,10 @@ impl<'a> Run<'a> {
         }
         let has_no_evidence =
             history.stored.state() == State::Salvaged && history.report().evidence.is_none();
-        let has_asked =
-            history.report().first_pending.iter().any(|pending| pending.why.contains(PASSED_OVER_BEFORE));
+        let has_asked = history.report().first_pending.iter().any(was_passed_over);
         let doubts_possible = has_asked
             || has_no_evidence && overlooked.iter().all(|entry| entry.evidence != Evidence::Acknowledged);
-        self.book_entries(owner, doubts_possible, held_back, &mut tally).await?;
+        self.book_entries(owner, doubts_possible, held_back, &mut tally, output).await?;
         output.tell(Event::Booked(&tally))?;
 
         let mut report = self.report_after(owner, &tally);
@@ -276,6 +275,7 @@ impl<'a> Run<'a> {
         doubts_possible: bool,
         held_back: &mut HeldBack,
         tally: &mut Tally,
+        output: &dyn Output,
     ) -> Result<(), Error> {
         // What cannot be read of this history may have been salvaged from an earlier one. With fewer disks than then, entries that
         // nobody acknowledged would look possible.
@@ -290,7 +290,7 @@ impl<'a> Run<'a> {
         {
             let decisions =
                 Decisions { doubts_possible, held_back: held_back.clone(), ..self.decisions(owner, branch) };
-            book(self.client, &branch.groups, &decisions, tally).await?;
+            book(self.client, &branch.groups, &decisions, tally, output).await?;
             let pending = tally.undecided.iter().chain(&tally.waiting).map(|pending| &pending.entry);
             held_back.extend(
                 pending

@@ -18,8 +18,13 @@ use crate::salvaged::explain::explain;
 use crate::salvaged::now::Now;
 
 /// Why an entry is doubted that a salvage without evidence has not booked.
-pub(super) const PASSED_OVER_BEFORE: &str =
-    "an earlier salvage may have found that it was never acknowledged";
+const PASSED_OVER_BEFORE: &str = "an earlier salvage may have found that it was never acknowledged";
+
+/// Whether a stored report asks about an entry because an earlier salvage may have passed it over. The report has no field for that, so
+/// [`PASSED_OVER_BEFORE`] is a part of its format.
+pub(super) fn was_passed_over(pending: &v1::salvage_report::Pending) -> bool {
+    pending.why.contains(PASSED_OVER_BEFORE)
+}
 
 /// Why an entry behind the target of a restore is not booked by itself.
 pub(super) const AFTER_TARGET: &str =
@@ -208,5 +213,19 @@ impl Decisions {
             Some(flag) => ask(old, &why, flag),
             None => Action::Book(Box::new(entry.clone())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_question_that_released_reports_store_is_recognised() {
+        let pending = |why: &str| v1::salvage_report::Pending { why: why.to_owned(), ..Default::default() };
+        assert!(was_passed_over(&pending(
+            "an earlier salvage may have found that it was never acknowledged"
+        )));
+        assert!(!was_passed_over(&pending(AFTER_TARGET)));
     }
 }

@@ -1,5 +1,7 @@
 //! What a salvage tells its user while it runs.
 
+use tercet_clearing::describe_refusal;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
 use super::book::Tally;
@@ -29,4 +31,9 @@ pub enum Event<'a> {
 /// Receives the events. An error ends the salvage.
 pub trait Output {
     fn tell(&mut self, event: Event<'_>) -> Result<(), Error>;
+
+    /// A refusal of the cluster, with what the user can do about it.
+    fn describe(&self, refusal: &Refusal) -> String {
+        describe_refusal(refusal)
+    }
 }

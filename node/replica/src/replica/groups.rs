@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 
 use crate::epoch::{self, Standing as InEpoch};
 use crate::raft::group::{Group, Shared};
@@ -28,17 +28,19 @@ pub enum Standing {
 pub(super) fn held_by(epoch: &epoch::State) -> Option<Held> {
     let (reason, why) = match epoch.standing {
         InEpoch::Member => return None,
-        InEpoch::Pledged | InEpoch::Adopting => (
-            Reason::Recovering,
-            "this node has stopped for a takeover: go on with `tercet takeover --resume`, or give it up with --abort".into(),
-        ),
+        InEpoch::Pledged | InEpoch::Adopting => {
+            (Reason::Recovering, "this node has stopped for a takeover".into())
+        }
         InEpoch::Fenced => {
             let later = epoch.next.as_ref().map_or(0, |record| record.epoch().number);
-            let why = format!("this node belongs to epoch {}, and a takeover has begun epoch {later} without it", epoch.epoch.number);
+            let why = format!(
+                "this node belongs to epoch {}, and a takeover has begun epoch {later} without it",
+                epoch.epoch.number
+            );
             (Reason::Fenced, why)
         }
     };
-    Some(Held { reason, why })
+    Some(Held { reason, why, cause: (reason == Reason::Recovering).then_some(Cause::TakeoverBegun) })
 }
 
 /// Why a node takes no part, in the form that callers get.
@@ -48,6 +50,8 @@ pub struct Held {
     pub reason: Reason,
     /// The same as text.
     pub why: String,
+    /// The cause for callers.
+    pub cause: Option<Cause>,
 }
 
 /// The progress of a repair.
@@ -62,12 +66,16 @@ pub struct Quarantine {
 }
 
 impl Quarantine {
-    /// A description for status and refusals.
+    /// A description for status. What it waits for may name a command.
     #[must_use]
     pub fn describe(&self) -> String {
         let waits =
             if self.waits_for.is_empty() { String::new() } else { format!("; waits: {}", self.waits_for) };
-        format!("quarantined, {} restored from peers, still lost: {}{waits}", self.restored, self.lost)
+        self.progress() + &waits
+    }
+
+    fn progress(&self) -> String {
+        format!("quarantined, {} restored from peers, still lost: {}", self.restored, self.lost)
     }
 }
 
@@ -121,10 +129,10 @@ impl Groups {
         match &*slot.borrow() {
             Standing::Running(running) => Ok(running.clone()),
             Standing::Quarantined(quarantine) => {
-                let why = format!("group {group} on this node: {}", quarantine.describe());
-                Err(Refusal::new(Reason::Recovering, "", why))
+                let why = format!("group {group} on this node: {}", quarantine.progress());
+                Err(Refusal::new(Reason::Recovering, "", why).because(Cause::Quarantined))
             }
-            Standing::Held(held) => Err(Refusal::new(held.reason, "", held.why.clone())),
+            Standing::Held(held) => Err(Refusal::new(held.reason, "", held.why.clone()).because(held.cause)),
         }
     }
 

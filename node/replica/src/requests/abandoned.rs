@@ -5,7 +5,7 @@
 
 use prost::Message as _;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_proto::v1::old_end::Basis;
@@ -155,16 +155,16 @@ pub async fn write_off(
     let pending = open.and_then(|history| history.salvage.as_ref()).map_or(0, |report| report.pending);
     if pending > 0 && !force {
         let why = format!(
-            "the last salvage has left {pending} of its entries undecided. Decide them first, or use --force if their sources are gone"
+            "the last salvage has left {pending} of its entries undecided. Decide them first, or force it if their sources are gone"
         );
-        return Err(Refusal::new(Reason::TakeoverRefused, "", why));
+        return Err(Refusal::new(Reason::TakeoverRefused, "", why).because(Cause::EntriesUndecided));
     }
     if !unfenced.is_empty() {
         let why = format!(
-            "{} may still acknowledge entries. Start them so that they are fenced, or run `tercet takeover --destroyed NODE`",
+            "{} may still acknowledge entries. Start them so that they are fenced, or declare them destroyed",
             unfenced.join(", ")
         );
-        return Err(Refusal::new(Reason::TakeoverRefused, "", why));
+        return Err(Refusal::new(Reason::TakeoverRefused, "", why).because(Cause::NodesUnfenced));
     }
     record(node, by, State::WrittenOff, v1::AbandonedHistory { id, reason, ..Default::default() }).await
 }
@@ -197,8 +197,8 @@ async fn record(
     let change = v1::AbandonedHistory { by: by.to_owned(), state: state.into(), ..change };
     let find = || {
         let found = zero.state().ledger().abandoned().find(|history| history.id == change.id).cloned();
-        let why = "there is no such history; `tercet recovery status` lists them";
-        found.ok_or_else(|| Refusal::new(Reason::RequestMalformed, "id", why))
+        let why = "there is no such history";
+        found.ok_or_else(|| Refusal::new(Reason::RequestMalformed, "id", why).because(Cause::HistoryUnknown))
     };
     let before = find()?;
     zero.carry_out(&Command::RecordHistory(change.encode_to_vec())).await?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 
@@ -89,18 +89,14 @@ impl Source {
         date: BusinessDate,
     ) -> Result<Vec<Arc<DaySummary>>, Refusal> {
         let (first_open, newest) = (self.dates.first_open, self.dates.newest);
-        let open =
-            |why: String| Err(Refusal::new(Reason::DayOpen, field, format!("{date} is not frozen: {why}")));
+        let open = |cause, why: &str| {
+            Err(Refusal::new(Reason::DayOpen, field, format!("{date} is not frozen: {why}")).because(cause))
+        };
         if date == newest {
-            return open(
-                "it is not cut off; end it with `tercet day cut`, then run `tercet day seal`".to_owned(),
-            );
+            return open(Cause::NotCutOff, "it is not cut off");
         }
         if date == first_open {
-            return open(
-                "its late session is open; `tercet day seal --close-late` closes it and seals the date"
-                    .to_owned(),
-            );
+            return open(Cause::LateSessionOpen, "its late session is open");
         }
         let days = if date < first_open { self.frozen(date).await? } else { Vec::new() };
         if days.last().is_none_or(|last| last.record.date != date) {

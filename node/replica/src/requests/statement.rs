@@ -120,7 +120,9 @@ fn blank_row(source: &Source, request: &v1::GetStatementRequest) -> Result<DayRo
     let known = journal.currencies().iter().find(|known| known.code == request.currency.as_bytes());
     if known.is_none() && !request.currency.is_empty() {
         let why = format!("{} is not a currency of the journal", quote(&request.currency));
-        return Err(Refusal::new(Reason::CurrencyUnknown, "currency", why));
+        return Err(
+            Refusal::new(Reason::CurrencyUnknown, "currency", why).with("currency", &*request.currency)
+        );
     }
     Ok(DayRow {
         account: request.account.clone(),

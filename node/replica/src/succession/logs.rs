@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use super::refused;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_storage::mutants::Mutant;
 use tercet_storage::{GroupState, LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
 use tokio::time::Instant;
@@ -32,16 +34,16 @@ const FLUSH_LOOK: Duration = Duration::from_millis(5);
 /// Returns, for every group, where it can continue. The node must take no part in its epoch meanwhile.
 ///
 /// # Errors
-/// A group's log is damaged or empty, or it has failed: the reason as text.
-pub async fn survey(replica: &Replica) -> Result<Vec<Start>, String> {
+/// A group's log is damaged or empty, or it has failed.
+pub async fn survey(replica: &Replica) -> Result<Vec<Start>, Refusal> {
     let (log, epoch) = (replica.log(), replica.epochs.state());
     for group in 0..replica.groups.count() {
-        purge_archived(log, group).await.map_err(|error| error.to_string())?;
+        purge_archived(log, group).await.map_err(|error| refused(error.to_string()))?;
     }
     ensure_whole(replica)?;
     let mut starts = Vec::new();
     for group in 0..replica.groups.count() {
-        flush(log, group).await.map_err(|error| error.to_string())?;
+        flush(log, group).await.map_err(|error| refused(error.to_string()))?;
         let state = log.state(group);
         // A log that is empty or still being copied has nothing to go on from. The node gets the rest from another survivor, and cannot vote before.
         let is_copied = |last: &LogPoint| last.index >= replica.epochs.keeper.floor(group);
@@ -81,17 +83,17 @@ pub(super) fn shared_through(state: &State, group: u32) -> u64 {
 }
 
 /// Refuses if the log has lost entries. A restart only helps if people have accepted all of it, in every group.
-fn ensure_whole(replica: &Replica) -> Result<(), String> {
+fn ensure_whole(replica: &Replica) -> Result<(), Refusal> {
     let (log, state) = (replica.log(), replica.epochs.state());
     let lost = losses(log);
     if let Some(more) = lost.iter().find(|loss| !loss.is_accepted(state.losses())) {
         return Err(not_accepted(log, *more));
     }
     let Some(Loss { group, after }) = lost.first() else { return Ok(()) };
-    Err(format!(
-        "{} has stopped for the takeover: restart it, so that it gives up what follows entry {after} of group {group}, and go on with --resume",
+    Err(refused(format!(
+        "{} has stopped for the takeover: restart it, so that it gives up what follows entry {after} of group {group}",
         replica.name
-    ))
+    )).because(Cause::RestartNeeded))
 }
 
 /// What would have to be given up of each damaged group.
@@ -115,39 +117,50 @@ pub fn intact_through(log: &SegmentLog, group: u32) -> Option<u64> {
     lost_for_good(log, group).into_iter().filter_map(before).min()
 }
 
-fn not_accepted(log: &SegmentLog, Loss { group, after }: Loss) -> String {
-    let lost = describe(&lost_for_good(log, group));
-    format!(
-        "group {group} has lost {lost}; if no other node is left to restore it from, everything after entry {after} has to be given up: \
-         --accept-loss {group}:{after}"
-    )
+fn not_accepted(log: &SegmentLog, loss: Loss) -> Refusal {
+    let (Loss { group, after }, lost) = (loss, describe(&lost_for_good(log, loss.group)));
+    let why = format!(
+        "group {group} has lost {lost}; if no other node is left to restore it from, everything after entry {after} has to be given up"
+    );
+    needs_acceptance(why, loss)
+}
+
+/// The facts are the fields of the `AcceptedLoss` that the request lacks.
+fn needs_acceptance(why: String, loss: Loss) -> Refusal {
+    refused(why)
+        .because(Cause::LossNotAccepted)
+        .with("group", loss.group.to_string())
+        .with("after_index", loss.after.to_string())
 }
 
 /// Whether people accept exactly what has to be given up: the damage of this node's logs, or what it has pledged to give up, if that is more.
 ///
 /// # Errors
 /// They are not: what to accept instead.
-pub fn judge_losses(replica: &Replica, accepted: &[Loss]) -> Result<(), String> {
+pub fn judge_losses(replica: &Replica, accepted: &[Loss]) -> Result<(), Refusal> {
     let (log, state) = (replica.log(), replica.epochs.state());
     for group in 0..replica.groups.count() {
         let of_group =
             |losses: &[Loss]| losses.iter().find(|loss| loss.group == group).map(|loss| loss.after);
         let lost = intact_through(log, group);
         let needed = lost.into_iter().chain(of_group(state.losses())).min();
-        needed.map_or(Ok(()), |after| ensure_reborn(replica, group, after))?;
+        needed.map_or(Ok(()), |after| ensure_reborn(replica, group, after)).map_err(refused)?;
         if of_group(accepted) == needed {
             continue;
         }
         return Err(match needed {
-            None => format!("group {group} has lost nothing that would have to be given up"),
+            None => refused(format!("group {group} has lost nothing that would have to be given up")),
             Some(after) if lost == needed => not_accepted(log, Loss { group, after }),
-            Some(after) => format!(
-                "the takeover that this node has pledged to gives up what follows entry {after} of group {group}: --accept-loss {group}:{after}"
+            Some(after) => needs_acceptance(
+                format!(
+                    "the takeover that this node has pledged to gives up what follows entry {after} of group {group}"
+                ),
+                Loss { group, after },
             ),
         });
     }
     match accepted.iter().find(|loss| loss.group >= replica.groups.count()) {
-        Some(loss) => Err(format!("there is no group {}", loss.group)),
+        Some(loss) => Err(refused(format!("there is no group {}", loss.group))),
         None => Ok(()),
     }
 }

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::topology::Role;
 use tercet_proto::v1;
@@ -231,13 +231,14 @@ impl<'a> Survey<'a> {
                 }
                 NoTakeover::Silent(id) => {
                     let name = node.name_of(id);
-                    format!("{name} votes at this site, too, and does not answer: start it, or give it up with --without {name}")
+                    let why = format!("{name} votes at this site, too, and does not answer");
+                    return refused(why).because(Cause::VoterSilent).with("node", name);
                 }
                 NoTakeover::AskAnother(nodes) => {
                     format!("the log of {} is not intact: ask a node whose log is ({})", node.name, self.names(nodes))
                 }
                 NoTakeover::NoCopy => "no node that answers holds a whole log: start one that does, if need be from the old directory that \
-                     `tercet rejoin` has kept"
+                     was set aside when it rejoined"
                     .into(),
             })
         })
@@ -311,7 +312,7 @@ pub async fn plan(node: &Replica, request: &v1::PlanTakeoverRequest) -> Result<v
         _ => survey.choices(without, losses)?,
     };
     if !losses.is_empty() {
-        logs::judge_losses(node, &chosen.losses).map_err(refused)?;
+        logs::judge_losses(node, &chosen.losses)?;
     }
     let mut journals = Vec::new();
     for group in node.groups.running() {

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Invariants: nothing happens automatically: a person confirms the plan; each step is durable before the next one, and a node that
-//! was killed between two steps continues there (when it starts, or with `--resume`); the epoch is raised before anything is
+//! was killed between two steps continues there (when it starts, or with `resume`); the epoch is raised before anything is
 //! written to the logs, because an old leader that heard of the new term could otherwise truncate them.
 
 use std::time::Duration;
@@ -13,13 +13,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use prost::Message as _;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
 use tokio::time::{Instant, timeout};
 
 use super::plan::Survey;
 pub use super::plan::plan;
 use super::{contact, fence, greet_own, logs, refused, unfenced};
+use crate::data_dir::hex;
 use crate::epoch::{Ballot, Contact, Epoch, Record, Standing, Start, State};
 use crate::raft::group::Group;
 use crate::replica::Replica;
@@ -34,9 +35,7 @@ const PLEDGE_PATIENCE: Duration = Duration::from_secs(8);
 const OPEN_LOOK: Duration = Duration::from_millis(10);
 
 fn fenced() -> Refusal {
-    refused(
-        "this node is fenced: a later epoch has begun without it; if all nodes of that epoch are lost, begin with --plan",
-    )
+    refused("this node is fenced: a later epoch has begun without it").because(Cause::Fenced)
 }
 
 /// Refuses if nodes that would be given up show signs of life, unless the request says that this is known. `--resume` cannot say that, because
@@ -47,7 +46,8 @@ fn ensure_lost(survey: &Survey<'_>, chosen: &Record, request: &v1::TakeoverReque
         return Ok(());
     }
     let alive = alive.join(", ");
-    Err(refused(format!("{alive}: if they are to be given up all the same, confirm with --city-answers")))
+    Err(refused(format!("{alive}: only a new confirmation with city_answers gives them up"))
+        .because(Cause::SignsOfLife))
 }
 
 /// Takes over, or resumes a takeover. Returns when this node accepts appends.
@@ -117,7 +117,7 @@ async fn confirmed(node: &Replica, request: &v1::TakeoverRequest) -> Result<Reco
     if chosen.plan_hash().as_slice() != request.plan_hash.as_ref() {
         return Err(refused("what was confirmed is not what would be done now: look at the plan again"));
     }
-    logs::judge_losses(node, &chosen.losses).map_err(refused)?;
+    logs::judge_losses(node, &chosen.losses)?;
     ensure_lost(&survey, &chosen, request)?;
     let confirmed_by = if request.approval.is_some() { request.encode_to_vec() } else { Vec::new() };
     Ok(Record { confirmed_by, ..chosen })
@@ -130,7 +130,7 @@ async fn lead(node: &Replica, chosen: Record) -> Result<(), Refusal> {
     let ballot = (node.epochs.state().ballot.0 + 1, node.id());
     let heard_us: Vec<_> =
         (0..node.groups.count()).map(|group| contact::last_quorum_us(node, group)).collect();
-    let own = stop(node, chosen.clone(), ballot).await.map_err(refused)?;
+    let own = stop(node, chosen.clone(), ballot).await?;
     let others = chosen.survivors.iter().map(|survivor| survivor.node).filter(|id| *id != node.id());
     let asked = others.clone().map(|survivor| ask(node, survivor, &chosen, ballot.0));
     let mut said = vec![own];
@@ -171,12 +171,12 @@ enum Pledged {
 }
 
 /// Pledges this node to a takeover and stops its groups. Returns where they can continue.
-async fn stop(node: &Replica, chosen: Record, ballot: Ballot) -> Result<Vec<Start>, String> {
+async fn stop(node: &Replica, chosen: Record, ballot: Ballot) -> Result<Vec<Start>, Refusal> {
     let _one_at_a_time = node.epochs.changing.lock().await;
     let state = node.epochs.state();
-    let pledged = state.pledge(chosen.clone(), ballot)?;
+    let pledged = state.pledge(chosen.clone(), ballot).map_err(refused)?;
     if !fence::keep(node, pledged) {
-        return Err("EPOCH cannot be written, and the node stops".into());
+        return Err(refused("EPOCH cannot be written, and the node stops"));
     }
     // Both need the groups, which run until they are held.
     unfenced::on_pledge(node, &chosen);
@@ -193,15 +193,13 @@ async fn stop(node: &Replica, chosen: Record, ballot: Ballot) -> Result<Vec<Star
 async fn ask(node: &Replica, survivor: u64, chosen: &Record, ballot: u64) -> Result<Pledged, Refusal> {
     let (name, header) = (node.name_of(survivor), Some(node.params.peers.header(survivor, 0)));
     let no_answer = |why: &dyn std::fmt::Display| {
-        refused(format!(
-            "{name} does not pledge: {why}; go on with --resume when it does, or --abort; if it is lost, too, plan again with --without {name}"
-        ))
+        refused(format!("{name} does not pledge: {why}")).because(Cause::PledgeMissing).with("node", &*name)
     };
     let request = v1::PledgeRequest { header, chosen: chosen.encode().into(), ballot };
     let asked = timeout(PLEDGE_PATIENCE, node.params.peers.pledge(survivor, request)).await;
     let answer = asked.map_err(|error| no_answer(&error))?.map_err(|why| no_answer(&why))?;
     if !answer.refused.is_empty() {
-        return Err(no_answer(&answer.refused));
+        return Err(no_answer(&answer.refused).with("plan_hash", hex(&chosen.plan_hash())));
     }
     let record = Record::decode(&answer.record).map_err(|error| no_answer(&error))?;
     Ok(if answer.is_fixed { Pledged::Fixed(record) } else { Pledged::EndsAt(record.groups) })
@@ -225,7 +223,7 @@ pub async fn pledged(node: &Replica, request: &v1::PledgeRequest, by: u64) -> v1
         Ok(groups) => {
             v1::PledgeResponse { record: Record { groups, ..chosen }.encode().into(), ..Default::default() }
         }
-        Err(why) => refused(why),
+        Err(refusal) => refused(refusal.message),
     }
 }
 
@@ -274,11 +272,12 @@ async fn opened(node: &Replica) -> Result<v1::TakeoverResponse, Refusal> {
         if is_open && open_since.get_or_insert_with(Instant::now).elapsed() >= ELECTION_PATIENCE {
             let number = state.epoch.number;
             return Err(refused(format!(
-                "epoch {number} began earlier, and no takeover is under way; a group has no leader: if a majority is lost again, begin with --plan"
-            )));
+                "epoch {number} began earlier, and no takeover is under way; a group has no leader"
+            ))
+            .because(Cause::TakeoverOver));
         }
         if begun.elapsed() >= OPEN_PATIENCE {
-            let why = "the node has taken over, and its groups are not led yet: ask again with --resume";
+            let why = "the node has taken over, and its groups are not led yet: ask again, with resume set";
             return Err(Refusal::new(Reason::OutcomeUnknown, "", why));
         }
         tokio::time::sleep(OPEN_LOOK).await;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
@@ -135,9 +135,9 @@ pub(super) fn declare_destroyed(node: &Replica, names: &[String]) -> Result<(), 
             (None, Some(other))
                 if members.voters.contains(&other.id) || members.learners.contains(&other.id) =>
             {
-                Err(refused(format!(
-                    "{name} is a member of this epoch; if it is lost, `tercet member remove {name}`"
-                )))
+                Err(refused(format!("{name} is a member of this epoch"))
+                    .because(Cause::NodeIsMember)
+                    .with("node", name))
             }
             (None, Some(other)) => Ok(other.id),
             (None, None) => Err(refused(format!("there is no node {}", quote(name)))),

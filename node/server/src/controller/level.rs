@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
 
 use super::{all_processes, alone};
@@ -81,7 +81,7 @@ async fn ensure_levels_known(node: &Node, level: u16) -> Result<Vec<u64>, Refusa
         Some(id) => {
             let name = node.name_of(id);
             let why = format!("{name} has just started, and its level is not known yet: try again");
-            Err(Refusal::new(Reason::LevelRefused, "level", why))
+            Err(Refusal::new(Reason::LevelRefused, "level", why).because(Cause::NodeJustStarted))
         }
         None => Ok(unchecked),
     }

@@ -4,7 +4,7 @@
 //! evacuation never ends because another one begins.
 
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1;
@@ -63,6 +63,6 @@ fn ensure_one_evacuation(zero: &Group, next: &Preference) -> Result<(), Refusal>
     if !has_voter || next.avoided.is_empty() || next.avoided == evacuated {
         return Ok(());
     }
-    let why = format!("zone {evacuated} is evacuated: `tercet switchover` ends that");
-    Err(Refusal::new(Reason::TransferRefused, "preference.avoided", why))
+    let why = format!("zone {evacuated} is evacuated");
+    Err(Refusal::new(Reason::TransferRefused, "preference.avoided", why).because(Cause::ZoneEvacuated))
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime, Topology};
 use tercet_proto::v1;
 
@@ -92,7 +92,8 @@ fn ensure_lost(node: &Replica, group: &Group, site: &str) -> Result<(), Refusal>
         || group.in_contact().iter().any(serves)
         || group.gate().reachable(Class::Geo).is_ok()
     {
-        return refused(format!("site {site} is in contact: leave --site-lost out"));
+        let why = format!("site {site} is in contact");
+        return Err(Refusal::new(Reason::TopologyRefused, "site_lost", why).because(Cause::SiteInContact));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::topology::{self, Agreed, AgreedNode, Role, Topology, may_follow, revise};
 use tercet_proto::v1;
 
@@ -116,9 +116,7 @@ pub async fn ensure_node(node: &Node, group: u32, target: &topology::Node) -> Re
             let mut next = cluster.topology.clone();
             if !next.zones.iter().any(|zone| zone.name == target.zone) {
                 let zone = &target.zone;
-                return Err(refused(format!(
-                    "the cluster has no zone {zone:?}: add it with `tercet topology apply` first"
-                )));
+                return Err(refused(format!("the cluster has no zone {zone:?}")).because(Cause::ZoneUnknown));
             }
             if next.node(target.id).is_none() {
                 next.nodes.push(AgreedNode { role: Role::Learner, ..AgreedNode::of(target) });
@@ -155,8 +153,7 @@ pub async fn apply(node: &Node, toml: &str) -> Result<(u64, Vec<String>), Refusa
     let revised = |cluster: &Cluster| {
         // Fails while a group is being repaired: its members are unknown then.
         (0..node.groups.count()).try_for_each(|group| node.group(group).map(drop))?;
-        let revision = revise(&cluster.topology, &file, &node.membership())
-            .map_err(|why| Refusal::new(Reason::TopologyRefused, "topology", why))?;
+        let revision = revise(&cluster.topology, &file, &node.membership())?;
         Ok((revision.next, revision.changed))
     };
     change(node, revised).await

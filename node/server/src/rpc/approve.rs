@@ -13,7 +13,7 @@ use std::sync::Arc;
 use prost::Message;
 use serde_json::{Value, json};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::tls::Subject;
 use tercet_proto::v1;
 use tonic::{Code, Status};
@@ -38,10 +38,10 @@ fn refused(why: impl Into<String>) -> Refusal {
 
 fn missing(needed: usize) -> Refusal {
     refused(format!(
-        "{needed} other {} to approve this: write it down with --ask FILE --reason WHY, have FILE signed (`tercet approval sign FILE`), then do it \
-         with --approved FILE --sig FILE",
+        "{needed} other {} to approve this",
         if needed == 1 { "person has" } else { "people have" }
     ))
+    .because(Cause::ApprovalMissing)
 }
 
 fn here(node: &Node) -> Here {
@@ -219,10 +219,7 @@ pub(super) fn ensure_pledge(node: &Node, chosen: &Record) -> Result<(), Refusal>
     let confirmed: v1::TakeoverRequest =
         tercet_proto::census::decode(chosen.confirmed_by.clone().into()).unwrap_or_default();
     let confirmed = v1::TakeoverRequest { resume: false, ..confirmed };
-    ensure_takeover(node, &confirmed, None).map_err(|refusal| {
-        let hash = hex(&chosen.plan_hash());
-        refused(format!("{}; to have it approved anew: --confirm {hash} --ask FILE", refusal.message))
-    })?;
+    ensure_takeover(node, &confirmed, None)?;
     let is_this = confirmed.approval.is_none() || confirmed.plan_hash == chosen.plan_hash().as_slice();
     if is_this { Ok(()) } else { Err(refused("what was approved is another takeover")) }
 }

@@ -18,6 +18,7 @@ use tercet_proto::v1::settlement::Stage;
 use tercet_clearing::schedule::{self, Progress, Step};
 
 use crate::clearing::clock;
+use crate::common::advice::advised;
 use crate::common::anyway::AnywayArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{print, printable, warn};
@@ -96,7 +97,7 @@ impl CareArgs {
                 |finding: &Finding| !settings.production && !overrides.doubts.contains(&finding.doubt);
             is_doubted |= !doubts.is_empty() || findings.iter().any(is_open);
             findings.extend(endings.iter().filter_map(|ending| ending.recovery_finding(&recovery)));
-            doubts.extend(findings.iter().map(|finding| finding.message.clone()));
+            doubts.extend(findings.iter().map(|finding| advised(&finding.message, &finding.refusal(""))));
             let name = printable(journal);
             if self.dry_run && json {
                 let told =

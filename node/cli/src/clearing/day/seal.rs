@@ -224,6 +224,8 @@ impl Sealing<'_> {
             answer => return answer.map(|_| None).map_err(Failure::from),
         };
         let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
+        // The advice below takes the place of that for its cause.
+        refusal.metadata.clear();
         if journal.business_date.as_str() <= date {
             refusal.message = format!("{date} is not cut off: `tercet day cut` ends it");
             return Err(Failure::refused(refusal));

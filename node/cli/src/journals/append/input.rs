@@ -13,6 +13,7 @@ use std::io::BufRead;
 
 use prost::Message;
 use tercet_proto::limits::{MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES};
+use tercet_proto::refusal::split_entry;
 use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::{canonical, json, v1};
@@ -98,9 +99,8 @@ impl Batch {
 
     /// Splits a field like `entries[3].postings[0].amount` into the line of its entry and the rest.
     pub(crate) fn line_of<'a>(&self, field: &'a str) -> Option<(u64, &'a str)> {
-        let (at, rest) = field.strip_prefix("entries[")?.split_once(']')?;
-        let line = *self.lines.get(at.parse::<usize>().ok()?)?;
-        Some((line, rest.strip_prefix('.').unwrap_or(rest)))
+        let (at, rest) = split_entry(field)?;
+        Some((*self.lines.get(at)?, rest))
     }
 
     /// The accounts with hidden characters, each with the error of its first line. Only a journal that has them already takes them.

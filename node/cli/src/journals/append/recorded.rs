@@ -6,6 +6,8 @@ use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 
+use crate::common::advice::advised_for;
+
 /// The currencies of a journal. Empty if it cannot be read, as for a caller who may only append: amounts are then given in minor units.
 pub(super) async fn currencies(client: &Client, journal: &str) -> Vec<CurrencySpec> {
     let Ok(journal) = client.get_journal(journal, v1::Consistency::Linearizable).await else {
@@ -34,7 +36,9 @@ pub(super) fn explain(
         account: if let Some(Body::Account(rule)) = &entry.body { Some(rule.account.as_str()) } else { None },
         currencies,
     };
-    named.explain(EntryResult::from_proto(Some(refusal))?.refused()?)
+    let refused = EntryResult::from_proto(Some(refusal))?.refused()?;
+    let why = named.explain(refused)?;
+    Some(named.cause(refused).map(|cause| advised_for(&why, cause)).unwrap_or(why))
 }
 
 fn view(posting: &v1::Posting) -> Option<PostingView<'_>> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::json;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_recovery::abandoned::Abandoned;
 use tercet_recovery::error::Error;
@@ -13,6 +14,7 @@ use tercet_replica::succession::salvage::commands::Setting;
 use super::differences::Differences;
 use super::disks::tell_damaged_units;
 use super::summary::{self, Digits, Kind, Sum};
+use crate::common::exit::describe_refusal;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{Lines, even_unread, notice, printable, warn};
 use crate::recovery::abandoned::{describe_incomplete, findings, statements};
@@ -69,6 +71,10 @@ impl Printer {
 }
 
 impl Output for Printer {
+    fn describe(&self, refusal: &Refusal) -> String {
+        describe_refusal(refusal)
+    }
+
     fn tell(&mut self, event: Event<'_>) -> Result<(), Error> {
         match event {
             Event::Replayed(epoch) => self.on_replayed(epoch),

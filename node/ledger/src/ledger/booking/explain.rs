@@ -3,7 +3,7 @@
 use tercet_proto::canonical::{BodyView, EntryView, Refused};
 use tercet_proto::limits::{MAX_HELD_POSTINGS, MAX_OPEN_HOLDS};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{CAUSE, Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::v1::entry::Kind;
 
@@ -36,10 +36,12 @@ impl Journal {
             (Reason::CurrencyUnknown, posting) => {
                 let known = self.currencies().iter().map(|currency| currency.code_text());
                 let known: Vec<String> = known.collect();
-                let currency = posting
-                    .map_or("one".into(), |posting| String::from_utf8_lossy(&posting.currency).into_owned());
+                let code = posting.map(|posting| String::from_utf8_lossy(&posting.currency).into_owned());
+                let currency = code.as_deref().unwrap_or("one");
                 let message = format!("{currency} is not a currency of the journal ({})", known.join(", "));
-                Refusal { message: message + "; `tercet journal amend --add-currency` adds one", ..refusal }
+                let mut refusal = Refusal { message, ..refusal }.because(Cause::CurrencyMissing);
+                refusal.metadata.extend(code.map(|code| ("currency".to_owned(), code)));
+                refusal
             }
             (Reason::HoldsFull, _) => {
                 let message = format!(
@@ -51,14 +53,18 @@ impl Journal {
                 let Some(BodyView::Account(rule)) = entry.extras().body else { return refusal };
                 match self.accounts.conflict(&rule, self.is_counted(rule.account)) {
                     Some((field, message)) => {
+                        let is_repeated = field == "role" && self.accounts.get(rule.account).is_some();
                         Refusal { field: format!("account.{field}"), message, ..refusal }
+                            .because(is_repeated.then_some(Cause::AccountDeclared))
                     }
                     None => refusal,
                 }
             }
             (Reason::AccountUnknown, Some(posting)) if self.options.unique_references.is_some() => {
-                let refusal = refusal.with("account", posting.account);
+                let mut refusal = refusal.with("account", posting.account);
                 let Some(participant) = self.alias_target(posting.account) else { return refusal };
+                // Declaring the alias is not the remedy.
+                refusal.metadata.remove(CAUSE);
                 let message = format!(
                     "{} is an alias of {}: post to an account of that participant",
                     quote(posting.account),

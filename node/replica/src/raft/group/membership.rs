@@ -17,7 +17,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Precondition};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep, timeout};
@@ -285,7 +285,9 @@ impl Group {
                 tracing::warn!(group = self.params.group, why, "the placement is weakened on demand");
                 Ok(())
             }
-            Err(Weaker::Placement(why)) => Err(refused(format!("{why}; it can be forced"))),
+            Err(Weaker::Placement(why)) => {
+                Err(refused(format!("{why}; it can be forced")).because(Cause::PlacementWeaker))
+            }
             Err(Weaker::Quorum(why)) => Err(refused(why)),
         }
     }

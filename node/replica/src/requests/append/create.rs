@@ -10,7 +10,7 @@ use futures::future::join_all;
 use tercet_ledger::records;
 use tercet_proto::canonical::JournalSettings;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
 
@@ -154,10 +154,12 @@ async fn create_here(
     }
     match show_created(group, name) {
         Ok(journal) if is_production && !journal.production => {
-            let why = format!(
-                "journal {name:?} exists, and is no production journal: see `tercet journal check {name}`"
-            );
-            Local::Refused(Refusal::new(Reason::JournalExists, "production", why))
+            let why = format!("journal {name:?} exists, and is no production journal");
+            Local::Refused(
+                Refusal::new(Reason::JournalExists, "production", why)
+                    .because(Cause::NotForProduction)
+                    .with("journal", name),
+            )
         }
         shown => shown.map_or_else(Local::Refused, Local::Done),
     }

@@ -72,9 +72,7 @@ pub(super) async fn add_to_refusal(
     request: &v1::AppendRequest,
     mut refusal: Refusal,
 ) -> Refusal {
-    let at =
-        refusal.field.strip_prefix("entries[").and_then(|rest| rest.split_once(']')?.0.parse::<usize>().ok());
-    let link = at.and_then(|at| link_of(request.entries.get(at)?));
+    let link = refusal.entry().and_then(|at| link_of(request.entries.get(at)?));
     if let Some(fate) = fates(group, &request.journal, vec![link]).await.get(&0)
         && let Some(message) = describe(fate)
     {

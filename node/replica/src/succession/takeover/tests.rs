@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::future::{BoxFuture, ready};
+use tercet_proto::refusal::Cause;
 use tercet_proto::topology::Topology;
 use tercet_storage::disk::SimDisk;
 use tercet_storage::index::Index;
@@ -197,18 +198,21 @@ async fn damaged_disk(damaged: &[(u32, u64)]) -> SimDisk {
 #[tokio::test]
 async fn who_goes_on_is_told_what_nobody_has_accepted_yet() {
     let loss = |group, after| Loss { group, after };
-    let restart = "c1 has stopped for the takeover: restart it";
+    let restart = (Cause::RestartNeeded, None);
+    let accept = |group, after| (Cause::LossNotAccepted, Some((group, after)));
     // damaged entries, what people have accepted, what they are told, what they have to accept
     let rows = [
         (vec![(0, 5)], vec![loss(0, 4)], restart, vec![loss(0, 4)]),
-        (vec![(0, 5), (1, 3)], vec![loss(0, 4)], "--accept-loss 1:2", vec![loss(0, 4), loss(1, 2)]),
+        (vec![(0, 5), (1, 3)], vec![loss(0, 4)], accept("1", "2"), vec![loss(0, 4), loss(1, 2)]),
         (vec![(0, 5)], vec![loss(0, 2)], restart, vec![loss(0, 2)]),
-        (vec![(0, 5)], vec![loss(0, 7)], "--accept-loss 0:4", vec![loss(0, 4)]),
+        (vec![(0, 5)], vec![loss(0, 7)], accept("0", "4"), vec![loss(0, 4)]),
     ];
     for (damaged, accepted, told, needed) in rows {
         let (node, _) = pledged_node(damaged_disk(&damaged).await, &accepted).await;
         let refused = logs::survey(&node).await.expect_err("the log is damaged");
-        assert!(refused.contains(told), "{damaged:?}, {accepted:?}: {refused}");
+        let fact = |key| refused.metadata.get(key).map(String::as_str);
+        let said = (refused.cause().expect("a cause"), fact("group").zip(fact("after_index")));
+        assert_eq!(said, told, "{damaged:?}, {accepted:?}: {refused}");
         assert_eq!(logs::judge_losses(&node, &needed), Ok(()), "{damaged:?}, {accepted:?}");
         let more = needed.iter().map(|loss| Loss { after: loss.after - 1, ..*loss }).collect::<Vec<_>>();
         assert!(logs::judge_losses(&node, &more).is_err(), "more than is necessary");
