@@ -2,6 +2,7 @@
 //! the network between them, their certificates, the ownership of output files, and a naive model of the ledger.
 
 pub mod child;
+#[allow(missing_docs)]
 pub mod launcher;
 pub mod oracle;
 pub mod owned;

@@ -23,13 +23,14 @@ use tercet_storage::{LostRecord, SegmentLog, StoreId};
 use tokio::time::sleep;
 
 use super::failing::Told;
-use super::{EPOCH_US, Life, SimNode, State, mix};
+use super::{Life, SimNode, State, mix};
 use crate::sim::carrier::SimCarrier;
 use crate::sim::disk::{Durable, PacedDisk, drive};
 use crate::sim::folder::{Directory, WatchedFolder};
 use crate::sim::local::install_assessor;
 use crate::sim::net::Door;
 use crate::sim::standing::Standings;
+use crate::sim::trace::EPOCH_US;
 use crate::sim::variation::Variation;
 
 /// How often nodes greet each other, whatever their state.
