@@ -1,5 +1,15 @@
-//! `tercet migrate`, on a cluster that commit 0160162 wrote. `tests/fixtures/0160162/make.py` says what it holds; every expected value is
-//! the output of that commit's program.
+//! `tercet migrate`, on a cluster that commit 0160162 wrote. Every expected value is the output of that commit's program.
+//!
+//! The archive holds `old/`, the directories of five `serve` processes with two groups, and `expected/`, what that program printed of them.
+//!
+//! | directory | node | how it ended |
+//! |---|---|---|
+//! | disk-1 | a1 | killed as a leader, with an entry that no other node got and that a later leader replaced |
+//! | disk-2 to disk-4 | a2, b1, b2 | killed after the last receipt |
+//! | disk-5 | c1 | stopped cleanly and early: it lags, and has a checkpoint |
+//!
+//! The logs also hold repeated requests, and requests that were refused for a key, a date, a currency, or the budget. Class geo is degraded
+//! at the end.
 
 mod fixture;
 mod formats;
