@@ -1,37 +1,16 @@
 """Directories that earlier releases have recorded in node/tests/fixtures are migrated, and then used as an operator would."""
 
 import json
-import tomllib
 
-from kit import DAY, ROOT, TERCET, Cluster, Node, finished, json_lines, run_tercet, wait_for
+from kit import DAY, TERCET, json_lines, run_tercet, wait_for
 from kit.delivery import A, B
 from kit.held_payments import Switch
+from kit.recorded import Recorded
 from kit.settlement import pay
 from kit.versions import speaks
 
 # The head of the journal `bank` in de93de6/clearing, as that release shows it.
 BANK_HEAD = ("28", "B+P+ogPJ3IKXEU786f3BaNZaggzg/a34SGbpkiSZ0mw=")
-
-
-class Recorded(Cluster):
-    """The nodes of a recorded archive, on ports of this trial. Not started."""
-
-    def __init__(self, dir, archive):
-        super().__init__(dir, start=False, tls=False)
-        finished(["tar", "-xf", ROOT / f"node/tests/fixtures/{archive}.tar.zst", "-C", dir])
-        text = (dir / "topology.template").read_text()
-        self.nodes = {one["name"]: Node(self, one["name"], one["id"], one["zone"]) for one in tomllib.loads(text)["nodes"]}
-        for port in (port for node in self for port in (node.peer, node.client_port, node.metrics)):
-            text = text.replace("@address@", f"127.0.0.1:{port}", 1)
-        for node in self:
-            node.topology.write_text(text)
-
-    def serve(self, *flags):
-        """Unlike `whole`, it accepts the warnings that the recorded state has."""
-        self.start_all(*flags)
-        for node in self:
-            node.assert_starts()
-        return self.leader()
 
 
 class RecordedSwitch(Switch):
