@@ -24,7 +24,7 @@ struct Stored {
     is_offloaded: bool,
     stage: u8,
     has_tables: bool,
-    /// Which of keys (`K`), marks (`P`) and ended holds (`Z`) the index still has.
+    /// Which of keys (`K`), marks (`P`) and returns (`V`) the index still has.
     in_index: String,
 }
 
@@ -49,7 +49,7 @@ fn stored(cluster: &Cluster, name: &str) -> Stored {
         is_offloaded: archive.last_offloaded(0).is_some(),
         stage: index.get(&prefix('T')).expect(name).map_or(RUNS, |row| row[0]),
         has_tables: rows('T') > 1,
-        in_index: "KPZ".chars().filter(|tag| rows(*tag) > 0).collect(),
+        in_index: "KPV".chars().filter(|tag| rows(*tag) > 0).collect(),
     }
 }
 
@@ -80,17 +80,17 @@ fn nodes_were_stopped_at_each_stage_of_their_conversion() {
         (
             "d48d819/converting",
             2,
-            [(RUNS, false, "KPZ"), (CONVERTING, true, "KPZ"), (CONVERTING, true, "PZ")],
+            [(RUNS, false, "KPV"), (CONVERTING, true, "KPV"), (CONVERTING, true, "PV")],
         ),
         (
             "4d67b23/converting_facts",
             3,
-            [(TABLES, true, "Z"), (CONVERTING_FACTS, true, "Z"), (FACTS, true, "")],
+            [(TABLES, true, "V"), (CONVERTING_FACTS, true, "V"), (FACTS, true, "")],
         ),
         (
             "bc9efbb/unconverted",
             5,
-            [(RUNS, false, "KPZ"), (CONVERTING, true, "KPZ"), (CONVERTING_FACTS, true, "Z")],
+            [(RUNS, false, "KPV"), (CONVERTING, true, "KPV"), (CONVERTING_FACTS, true, "V")],
         ),
     ] {
         let cluster = Cluster::unpack(&fixtures_folder().join(fixture));
