@@ -74,6 +74,15 @@ async fn greet_all(node: &Replica, describe_copy: bool) -> Answers {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
+/// The nodes that [`greet_all`] misses because they run at an older level, with that level.
+async fn older_nodes(node: &Replica) -> BTreeMap<u64, u32> {
+    let others = node.topology.nodes.iter().map(|other| other.id).filter(|id| *id != node.id());
+    let limit = GREETING_PATIENCE.max(round_trip(node) * 3);
+    let asked = others
+        .map(|id| async move { Some((id, timeout(limit, node.params.peers.older_level(id)).await.ok()??)) });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
 /// Greets all other nodes, and processes answers of a later epoch. Returns the answers of this node's own epoch.
 pub async fn greet_own(node: &Replica) -> BTreeMap<u64, v1::HelloResponse> {
     let mut answers = greet_all(node, false).await;

@@ -13,7 +13,7 @@ use tercet_proto::topology::Role;
 use tercet_proto::v1;
 
 use super::survivors::{Condition, NoTakeover, Selection, Situation};
-use super::{Answers, contact, fence, greet_all, logs, refused};
+use super::{Answers, contact, fence, greet_all, logs, older_nodes, refused};
 use crate::epoch::{Epoch, Loss, Record, Standing, State, Survivor};
 use crate::placement::Electorate;
 use crate::raft::electorate;
@@ -84,12 +84,15 @@ pub(super) struct Survey<'a> {
     /// This node's state after it has heard the answers.
     pub(super) state: State,
     responders: BTreeMap<u64, Responder>,
+    /// The other nodes that run, but at an older level.
+    older: BTreeMap<u64, u32>,
 }
 
 impl<'a> Survey<'a> {
     /// Asks all nodes. An answer of a later epoch fences this one.
     pub(super) async fn take(node: &'a Replica) -> Self {
-        let mut answers: Answers = greet_all(node, true).await;
+        let (mut answers, mut older): (Answers, _) = futures::join!(greet_all(node, true), older_nodes(node));
+        older.retain(|id, _| !answers.contains_key(id));
         fence::keep_own(node, &mut answers.clone()).await;
         let state = node.epochs.state();
         let own = v1::HelloResponse {
@@ -103,7 +106,7 @@ impl<'a> Survey<'a> {
         };
         answers.insert(node.id(), own);
         let responders = answers.into_iter().filter_map(|(id, answer)| Some((id, Responder::of(answer)?)));
-        Self { node, state, responders: responders.collect() }
+        Self { node, state, responders: responders.collect(), older }
     }
 
     fn names(&self, nodes: impl IntoIterator<Item = u64>) -> String {
@@ -149,6 +152,12 @@ impl<'a> Survey<'a> {
     /// TAKEOVER_REFUSED: no takeover is needed, or none is possible here; the message says what to do instead.
     pub(super) fn choices(&self, without: &[String], losses: &[v1::AcceptedLoss]) -> Result<Record, Refusal> {
         let (node, fenced_by) = (self.node, self.state.fenced_by());
+        if let Some(level) = self.older.values().min() {
+            let names = self.names(self.older.keys().copied());
+            return Err(refused(format!(
+                "some nodes are not lost, but run at level {level}, below this version ({names}): migrate them, too, or stop them"
+            )));
+        }
         let id_of = |name: &String| match node.topology.node(name) {
             Some(found) if found.id != node.id() => Ok(found.id),
             Some(_) => {
@@ -256,7 +265,8 @@ impl<'a> Survey<'a> {
             .into_iter()
             .map(|(group, leader)| format!("{} leads group {group}", self.node.name_of(leader)));
         let others = nodes().filter(|(id, other)| is_given_up(*id) && other.may_serve());
-        led.chain(others.map(|(id, _)| format!("{} answers", self.node.name_of(id)))).collect()
+        let answering = others.map(|(id, _)| id).chain(self.older.keys().copied());
+        led.chain(answering.map(|id| format!("{} answers", self.node.name_of(id)))).collect()
     }
 
     /// Where a group would go on, by the logs of all survivors.

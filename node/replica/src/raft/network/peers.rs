@@ -25,6 +25,7 @@ use super::way::Way;
 use crate::access::Table;
 use crate::epoch::Relation;
 use crate::identity::Identity;
+use crate::level;
 
 /// The topology has no such node.
 #[derive(Debug, thiserror::Error)]
@@ -140,6 +141,18 @@ impl Peers {
             header => self.accept_greeting_back(node, header.as_ref())?,
         }
         Ok(answer)
+    }
+
+    /// The level of a node of this epoch that still runs below [`level::OLDEST`]. It ignores this node's ordinary messages, or this node its
+    /// answers, so it would seem lost. None: it is silent, fenced or up to date.
+    pub(super) async fn older_level(&self, node: u64) -> Option<u32> {
+        let header = v1::Header { protocol_version: level::legacy::FORMED.into(), ..self.header(node, 0) };
+        let request = v1::HelloRequest { header: Some(header), ..Default::default() };
+        let answer = self.client(node).ok()?.hello(request).await.ok()?.into_inner();
+        self.comes_from(node, answer.header.as_ref()).ok()?;
+        let is_member = self.identity.relation_of(answer.header.as_ref()?) == Relation::Same
+            && answer.fenced != Some(true);
+        Some(answer.cluster_level).filter(|stated| is_member && (1..level::OLDEST.into()).contains(stated))
     }
 
     /// Greets a node that a takeover has given up. It may be denied since, and may trust only the authorities of that time, so this uses

@@ -102,6 +102,14 @@ impl Transport {
         }
     }
 
+    /// The level of a node that runs at a lower one than this version does. The caller sets the time limit.
+    pub(crate) async fn older_level(&self, to_node: u64) -> Option<u32> {
+        match self {
+            Self::Grpc(peers) => peers.older_level(to_node).await,
+            Self::Carried(_) => None,
+        }
+    }
+
     /// Whether a node answers. The caller sets the time limit.
     pub(in crate::raft) async fn answers(&self, to_node: u64) -> bool {
         let request = v1::HelloRequest { header: Some(self.header(to_node, 0)), ..Default::default() };
