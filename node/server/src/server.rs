@@ -308,9 +308,7 @@ impl Server {
         }
         certs.iter().for_each(|certs| certs::serve_as(certs, &entry));
         check_dir(&data_dir, &topology)?;
-        if !migrate {
-            format::check_migrated(&data_dir)?;
-        }
+        self::migrate::admit(&data_dir, migrate)?;
         key::unlock_for_start(&data_dir, &keys)?;
         let reuse = reuse.map(|former| key::unlock(&former, &keys).map(|key| (former, key))).transpose()?;
         let descriptors = Descriptors::claim()?;

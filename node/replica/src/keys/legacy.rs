@@ -15,13 +15,14 @@ use crate::ledger::{Conversion, ConversionError, Ledger, LedgerError, Unconverte
 /// The interval of the lines that tell how far a conversion is.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
+/// What the next start may write before it measures the free space. The figure that an operator is given includes it.
+const START_BYTES: u64 = 4 << 20;
+
 /// Why an index is not converted. Nothing is lost by that.
 #[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
     /// The disk is too full.
-    #[error(
-        "the conversion of its index needs {needed_bytes} bytes of free space, and {free_bytes} are free"
-    )]
+    #[error("its migration needs {needed_bytes} bytes of free space, and {free_bytes} are free")]
     NoRoom {
         /// What the rest of the conversion needs at most.
         needed_bytes: u64,
@@ -78,10 +79,13 @@ impl<'k> Conversions<'k> {
         let Some(files) = self.index.tables().filter(|_| !self.groups.is_empty()) else { return Ok(()) };
         let sum = |of: fn(Unconverted) -> u64| self.groups.iter().map(|(_, one)| of(one.size())).sum::<u64>();
         let of_commits = room_for_commit(sum(|size| size.committed_bytes), files.options().spare_bytes);
-        let needed_bytes = sum(|size| size.table_bytes).saturating_add(of_commits);
+        // Each commit and each table wants the spare space anew, while whole blocks, heads and rewritten leaves take more than their content.
+        let least = sum(|size| size.table_bytes)
+            .saturating_add(of_commits)
+            .saturating_add(files.options().spare_bytes);
         match files.folder().free_bytes() {
-            Some(free_bytes) if free_bytes < needed_bytes => {
-                Err(ConvertError::NoRoom { needed_bytes, free_bytes })
+            Some(free_bytes) if free_bytes < least => {
+                Err(ConvertError::NoRoom { needed_bytes: least.saturating_add(START_BYTES), free_bytes })
             }
             _ => Ok(()),
         }

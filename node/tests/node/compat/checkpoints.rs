@@ -125,7 +125,7 @@ fn convert_with_stops(index: &Arc<Index>, folder: &Arc<dyn Folder>, group: u32, 
     let Some(whole) = Conversion::begin(group, &keys).expect(place) else { return };
     options.converted_at_once = usize::try_from(whole.size().items).expect(place) / 4;
     let next_commit = || Conversion::begin(group, &keys).expect(place)?.next_commit().expect(place);
-    index.attach(folder.clone(), TableOptions { spare_bytes: u64::MAX / 2, ..options });
+    index.attach(folder.clone(), TableOptions { spare_bytes: u64::MAX / 4, ..options });
     let refused = Conversions::plan(&keys, [group]).err();
     assert!(matches!(refused, Some(ConvertError::NoRoom { .. })), "{place}: {refused:?}");
     index.attach(folder.clone(), options);
