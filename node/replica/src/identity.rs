@@ -14,6 +14,7 @@
 //! | `migrated` | the file MIGRATED |
 //! | `history` | the node's epoch, and whether messages of other epochs count |
 //! | `offline` | reads and changes a directory while its node does not run |
+//! | `older_peers` | refuses the messages of nodes that run at an older level |
 //! | `parts` | checks that NODE, log, index and proofs belong together |
 //! | `processes` | decides which process speaks for a node id after a directory was copied |
 
@@ -25,12 +26,12 @@ mod history;
 pub mod key;
 pub mod migrated;
 mod offline;
+mod older_peers;
 pub mod parts;
 pub mod processes;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Once, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
@@ -44,6 +45,7 @@ use self::fencing::Fencing;
 use self::file::NodeFile;
 pub use self::offline::check_node_file;
 pub use self::offline::{Resting, epoch_of, finish_set_aside, restore_epoch, set_aside};
+use self::older_peers::OlderPeers;
 use self::parts::{FoundLog, GoesOn, Noted, Traces, judge_log, judge_without_node};
 use self::processes::{Process, Processes};
 use crate::epoch;
@@ -84,9 +86,8 @@ pub struct Identity {
     /// Held while NODE or EPOCH is written. A separate lock, because every message reads `file`, which must not wait for a stalled
     /// disk.
     writing: Mutex<()>,
-    /// Whether this node's group 0 has reached [`level::OLDEST`].
-    is_log_raised: AtomicBool,
-    told_of_old_peer: Once,
+    /// The nodes that run at an older level.
+    pub older_peers: OlderPeers,
     _locks: [std::fs::File; 2],
 }
 
@@ -190,8 +191,7 @@ impl Identity {
             processes: Processes::new(LEASE),
             certs: None,
             key,
-            is_log_raised: AtomicBool::new(false),
-            told_of_old_peer: Once::new(),
+            older_peers: OlderPeers::default(),
             _locks: [lock, itself],
         })
     }
@@ -368,11 +368,6 @@ impl Identity {
         self.rebase(|base| base.protocol_version = base.protocol_version.max(level.into()));
     }
 
-    /// This node's group 0 has reached [`level::OLDEST`], so no older release runs in its cluster.
-    pub fn on_log_raised(&self) {
-        self.is_log_raised.store(true, Ordering::Release);
-    }
-
     /// The cluster's level, as far as this node knows.
     #[must_use]
     pub fn level(&self) -> u32 {
@@ -460,7 +455,7 @@ impl Identity {
     pub fn accept_answer(&self, dialled: u64, header: Option<&v1::Header>) -> Result<(), String> {
         let header = header.ok_or("the answer has no header")?;
         self.comes_from(dialled, header)?;
-        self.is_recent_enough(header)?;
+        self.older_peers.check(header)?;
         self.is_of_this_epoch(header)?;
         self.processes.met(dialled, Process::of(header)).map_err(|why| why.to_string())
     }
@@ -472,7 +467,7 @@ impl Identity {
     pub fn accept_greeting_back(&self, dialled: u64, header: Option<&v1::Header>) -> Result<(), String> {
         let header = header.ok_or("the answer has no header")?;
         self.comes_from(dialled, header)?;
-        self.is_recent_enough(header)?;
+        self.older_peers.check(header)?;
         self.is_of_this_epoch(header)?;
         self.hear_cluster_id(&header.cluster_id);
         self.processes.greeted(dialled, Process::of(header));
@@ -510,27 +505,9 @@ impl Identity {
         })
     }
 
-    /// Keeps this node out of a cluster that still runs at an older level. It would raise that if it led, and its answers would stop the
-    /// nodes of older releases. Later any level is taken, because a joining node of 0.5.0 states level 1 until it learns better.
-    fn is_recent_enough(&self, header: &v1::Header) -> Result<(), String> {
-        if header.protocol_version >= PROTOCOL_VERSION || self.is_log_raised.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        let (node, stated) = (header.from_node, header.protocol_version);
-        let why = format!(
-            "node {node} is at level {stated}, and this version runs at level {PROTOCOL_VERSION} or higher"
-        );
-        self.told_of_old_peer.call_once(|| {
-            tracing::warn!(
-                "{why}: it takes part only with nodes that are migrated or raised (docs/upgrades.md)"
-            );
-        });
-        Err(why)
-    }
-
     /// Checks level, sender, receiver and the cluster's name.
     fn fits(&self, header: &v1::Header) -> Result<(), String> {
-        self.is_recent_enough(header)?;
+        self.older_peers.check(header)?;
         if !(1..=level::SPOKEN.into()).contains(&header.protocol_version) {
             return Err(format!(
                 "level {} is not spoken here, {} is the highest: start a newer version",
@@ -623,14 +600,17 @@ mod tests {
             ]
             .map(|accepted| accepted.is_ok())
         };
+        assert_eq!(b.older_peers.level(), None);
         assert_eq!([1, 4, 5].map(taken), [[false; 4], [false; 4], [true; 4]]);
+        assert_eq!(b.older_peers.level(), Some(4));
         let given_up = v1::Header { protocol_version: 1, ..a.header(2, 0) };
         assert!(
             b.judge_other_epoch(&given_up).is_ok() && b.comes_from(1, &given_up).is_ok(),
             "it can be fenced"
         );
-        b.on_log_raised();
+        b.older_peers.on_log_raised();
         assert_eq!(taken(1), [true; 4], "a node of 0.5.0 that joins");
+        assert_eq!(b.older_peers.level(), None);
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl Replica {
         if zero.state().ledger().cluster().is_none_or(|cluster| cluster.level >= level) {
             return;
         }
-        // The registry may tell of older programs, but none of them follows this leader (`Identity::accept`).
+        // The registry may tell of older programs, but none of them follows this leader (`identity/older_peers.rs`).
         let outside = self.topology.nodes.iter().map(|node| node.id).collect();
         if zero.carry_out(&Command::RaiseLevel { level, outside }).await.is_ok() {
             self.event(0, "level", format!("the cluster's log has reached level {level}"));

@@ -32,7 +32,7 @@ const ROLES_PAUSE: Duration = Duration::from_secs(1);
 /// Takes over the topology that this node has applied in group 0, and passes it to the groups. False: the node cannot continue.
 fn learn_applied(node: &Node, zero: &Group) -> bool {
     if node.ensure_level(level::OLDEST, "").is_ok() {
-        node.identity.on_log_raised();
+        node.identity.older_peers.on_log_raised();
     }
     applied_cluster(node, zero).is_none_or(|cluster| learn(node, cluster, true))
 }

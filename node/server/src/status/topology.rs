@@ -11,7 +11,8 @@ impl Node {
     /// The answer of `Admin.GetTopology` to a caller that has `dialled` this `host:port`.
     pub(crate) fn topology_info(&self, dialled: &str) -> v1::TopologyInfo {
         let mut info = self.present_topology().to_info();
-        info.level = self.identity.level();
+        // Clients that trust this level send their requests to the older nodes, too.
+        info.level = self.identity.older_peers.level().unwrap_or_else(|| self.identity.level());
         // This only informs commands. The leader judges each step itself.
         info.open_recovery = self.open_recovery().unwrap_or_default();
         info.alone = !self.epochs.state().lost_zones().is_empty();
