@@ -275,6 +275,7 @@ fn classes(judgement: &Judgement) -> String {
 /// A report with the amount of evidence behind it, as `report.json` has it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct CheckedReport {
+    /// The report.
     #[serde(flatten)]
     pub report: Report,
     /// `None` if there was no final log to check.

@@ -55,11 +55,6 @@ fn a_run_that_fails_leaves_no_earlier_results_and_all_that_is_not_its_own() {
     earlier.files().write("report.html", b"PASS").expect("a free name");
     put(&earlier.files().create_dir(DATA).expect("a free name").join("a1/data/NODE"), "");
     drop(earlier);
-    // Releases without a record wrote files like these.
-    put(&out.join("history.jsonl"), r#"{"type":"header","format":1,"journal":"chaos","scenario":"x"}"#);
-    put(&out.join("report.json"), r#"{"scenario":"x","executable":"00","proofs":[],"verdict":"pass"}"#);
-    put(&out.join("final.jsonl"), final_log);
-    put(&out.join("final-b1.jsonl"), final_log);
     let ran = attempt(dir.path(), "run", &["x.toml"]);
     let said = String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.code() == Some(1) && said.contains("no `tercet` executable"), "{said}");

@@ -11,7 +11,7 @@
 //! | `sent` | finds what was settled, sealed or delivered without a receipt (pure) |
 //! | `survey` | judges all lost entries, request by request |
 //! | `list`, `forecast` | make lines for `tercet append`, and predict what the accounts will refuse |
-//! | `decide`, `book`, `close` | what needs a decision (pure), the appends, and the report to the cluster |
+//! | `decide`, `book`, `tally`, `close` | what needs a decision (pure), the appends, their result, and the report to the cluster |
 //! | `repeat` | the commands for lost settlements and seals |
 //!
 //! [`tercet_replica::succession::salvage`] finds the entries in their logs.
@@ -35,6 +35,7 @@ mod repeat;
 mod sent;
 mod sources;
 mod survey;
+mod tally;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -44,7 +45,6 @@ use tercet_ledger::placement::Voter;
 use tercet_storage::LogPoint;
 use tercet_storage::mutants::Mutant;
 
-pub use self::book::Tally;
 pub use self::changes::{Change, access_file};
 use self::coverage::Coverage;
 pub use self::order::{Order, Scope};
@@ -54,6 +54,7 @@ use self::present::{Listed, Present};
 pub use self::repeat::Repeat;
 use self::sources::{Branch, by_branch, left_out, takeovers};
 pub use self::sources::{Directory, Gap, Origin, Replayed, Resumed, Source, Sources};
+pub use self::tally::Tally;
 use crate::abandoned::{Abandoned, AtHand};
 use crate::control::Control;
 use crate::error::Error;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use futures::TryStreamExt;
-use tercet_node::server::Server;
 use tercet_proto::canonical::{DayRecord, DayRow, Hash, merkle, sha256};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
@@ -12,7 +11,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
 
-use crate::support::{Cluster, payment, request, topology, wait_for};
+use crate::support::{Cluster, payment, request, wait_for};
 
 /// A Friday, a Monday, and the two days after it.
 const DATES: [&str; 4] = ["2026-01-02", "2026-01-05", "2026-01-06", "2026-01-07"];

@@ -2,11 +2,10 @@
 
 use futures::future::join_all;
 use serde_json::{Value, json};
-use tercet_node::server::Server;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 
-use crate::support::{Cluster, create_journal, payment, request, topology, wait_for};
+use crate::support::{Cluster, create_journal, payment, request};
 
 #[derive(Debug)]
 struct Ended {

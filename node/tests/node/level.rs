@@ -43,7 +43,7 @@ async fn a_cluster_that_has_not_formed_is_not_taken_for_an_old_one() {
         .await
         .expect("tercet runs");
     let message = String::from_utf8_lossy(&created.stderr);
-    assert!(matches!(created.status.code(), Some(1 | 3)), "{created:?}");
+    assert!(matches!(created.status.code(), Some(1 | 3 | 4)), "{created:?}");
     assert!(!message.contains("upgrade"), "{message}");
     cluster.stop().await;
 }

@@ -134,7 +134,7 @@ impl Exposure {
         let settlements: Vec<_> = stream::iter(reads).buffered(SETTLEMENTS_IN_FLIGHT).try_collect().await?;
         let mut exposure = Self::of(&books.names, &settlements);
         for suspect in settlements.iter().flat_map(|settlement| &settlement.record.suspects) {
-            exposure.found.risks.add_suspect(books.host, suspect);
+            suspect.add_to(&mut exposure.found.risks, books.host);
         }
         exposure.note_records(books, sessions, &settlements);
         for (account, claim) in books

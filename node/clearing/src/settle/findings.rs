@@ -10,7 +10,6 @@ use tercet_proto::v1::SettlementRisk;
 pub(super) use tercet_proto::v1::settlement_risk::Kind as Cause;
 
 use super::books::Books;
-use super::suspect::Suspect;
 use crate::context::Host;
 use crate::failure::{Failure, FailureKind};
 use crate::overrides::{Doubt, Finding};
@@ -42,14 +41,10 @@ impl List {
         Details(&mut self.0[at].told)
     }
 
-    /// Adds a record that waits for an operator's decision.
-    pub(super) fn add_suspect(&mut self, host: &dyn Host, suspect: &Suspect) {
-        let told = SettlementRisk {
-            kind: Cause::SuspectRecord.into(),
-            message: host.advise(&suspect.objection()),
-            ..Default::default()
-        };
-        self.0.push(Risk { told, case: Some(suspect.waiver_case()) });
+    /// Adds a risk whose waiver is named after `case`, and not after its message.
+    pub(super) fn add_case(&mut self, cause: Cause, message: String, case: String) {
+        let told = SettlementRisk { kind: cause.into(), message, ..Default::default() };
+        self.0.push(Risk { told, case: Some(case) });
     }
 
     /// Adds a finding about a step that PlanSettlement does not plan.

@@ -4,7 +4,8 @@
 
 use tercet_proto::refusal::{Cause, Refusal};
 
-use super::findings::objection;
+use super::findings::{self, List, objection};
+use crate::context::Host;
 
 #[derive(Debug, Clone)]
 pub(super) enum Suspect {
@@ -29,8 +30,13 @@ impl Suspect {
         }
     }
 
+    /// Adds it to the risks of a step.
+    pub(super) fn add_to(&self, risks: &mut List, host: &dyn Host) {
+        risks.add_case(findings::Cause::SuspectRecord, host.advise(&self.objection()), self.waiver_case());
+    }
+
     /// The text that is hashed into the key of its waiver: the message of release 0.5.0. It is never shown.
-    pub(super) fn waiver_case(&self) -> String {
+    fn waiver_case(&self) -> String {
         match self {
             Self::Forged { journal, seq, name, why } => format!(
                 "{name} may be forged: {why}. Look at it with `tercet entry --journal {journal} --seq {seq}`, then give --accept-record {seq} or --reject-record {seq}"
@@ -47,8 +53,6 @@ impl Suspect {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::Host;
-    use crate::settle::findings::List;
 
     struct Advising(&'static str);
 
@@ -73,7 +77,7 @@ mod tests {
         ];
         for host in [Advising(""), Advising("; look at it")] {
             let mut risks = List::default();
-            suspects.iter().for_each(|suspect| risks.add_suspect(&host, suspect));
+            suspects.iter().for_each(|suspect| suspect.add_to(&mut risks, &host));
             assert_eq!(risks.by_doubt("step")[0].subject, "step, case 4826740eada2fd4f");
         }
     }

@@ -14,7 +14,7 @@ use tercet_proto::v1::old_end::State as EndState;
 use tercet_proto::v1::salvage_report::Left;
 use tercet_replica::succession::salvage::Evidence;
 
-use super::book::{LeftOut, Missing, Tally, book, missing};
+use super::book::{Missing, book, missing};
 use super::changes::{CLUSTER, Change, lost_changes};
 use super::coverage::Coverage;
 use super::decide::{Decisions, covers, matches, name_of, transaction_named, was_passed_over};
@@ -22,6 +22,7 @@ use super::order::Order;
 use super::output::{Event, Output};
 use super::sources::{Replayed, left_out, lost_records};
 use super::survey::lost_entries;
+use super::tally::{LeftOut, Tally};
 use crate::abandoned::{Abandoned, BACKUP, UNREADABLE};
 use crate::control::Control;
 use crate::error::Error;

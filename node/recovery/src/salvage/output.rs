@@ -4,9 +4,9 @@ use tercet_clearing::describe_refusal;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
-use super::book::Tally;
 use super::changes::Change;
 use super::sources::Replayed;
+use super::tally::Tally;
 use crate::abandoned::Abandoned;
 use crate::error::Error;
 use crate::salvaged::Salvaged;

@@ -574,6 +574,7 @@ mod tests {
         let disk = open_directory(&dir.path().join("log"), DiskChoice::UringOrPortable).unwrap();
         let (log, _) = SegmentLog::open(disk, LogOptions::default()).unwrap();
         let index = Arc::new(Index::open(&dir.path().join("index")).unwrap());
+        index.attach(Arc::new(tercet_storage::folder::DirFolder::new(dir.path())), Default::default());
         let restore = || {
             let (_, flushed) = flush_watch::channel(0);
             GroupState::restore(0, index.clone(), log.clone(), flushed).unwrap()

@@ -9,7 +9,6 @@ mod dispatch;
 mod doubts;
 mod fate;
 mod held_returns;
-mod legacy;
 mod receipts;
 mod review;
 mod seal;

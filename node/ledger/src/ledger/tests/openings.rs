@@ -106,10 +106,9 @@ fn an_opening_is_the_sum_of_earlier_dates_or_unknown() {
     books.book(2, payment("third", "B", 4_000));
     books.assert_opening(2);
 
-    books.replica.checkpoint();
-    books.replica.restart();
+    super::legacy::restart_with_single_rows(&mut books.replica);
     books.book(2, payment("fourth", "B", 50_000));
-    assert_eq!(books.opening(2, u64::MAX), None, "after a restore below level 5");
+    assert_eq!(books.opening(2, u64::MAX), None, "a checkpoint below level 5 lacks it");
     books.cut(2);
     books.assert_opening(3);
 }

@@ -2,26 +2,27 @@
 //!
 //! Invariant: what it reads never changes: a hold and its POSTs.
 
+mod legacy;
+
 use std::sync::Arc;
 
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::legacy;
 use crate::ledger::{HeldReturn, PreparedCommand, Unhashed};
 use crate::raft::group::Group;
 use crate::replica::Replica;
 use crate::requests::reader::{Reader, look_up_in_turn};
 
 /// A return of a POST.
-pub(super) struct Return {
-    pub(super) facts: HeldReturn,
-    pub(super) id: String,
-    pub(super) hold: v1::Entry,
-    pub(super) hold_seq: u64,
+struct Return {
+    facts: HeldReturn,
+    id: String,
+    hold: v1::Entry,
+    hold_seq: u64,
     /// Whether the hold may have other POSTs.
-    pub(super) is_partial: bool,
+    is_partial: bool,
 }
 
 /// Adds what applying needs to know of the request's returns of POSTs. Other requests stay as they are.
@@ -50,7 +51,7 @@ pub(super) async fn complete(
     Ok(Arc::new(command.with_held_returns(&facts)?))
 }
 
-pub(super) fn without_payload(stored: &Unhashed<'_>) -> v1::Entry {
+fn without_payload(stored: &Unhashed<'_>) -> v1::Entry {
     v1::Entry { payload: Default::default(), ..stored.entry.to_proto() }
 }
 

@@ -10,7 +10,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::entry::Kind;
 
-use super::held_returns::{Return, without_payload};
+use super::{Return, without_payload};
 use crate::ledger::{HeldReturn, Term};
 use crate::raft::group::Group;
 use crate::replica::Replica;

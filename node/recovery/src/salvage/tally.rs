@@ -1,0 +1,27 @@
+//! The result of a booking.
+
+use tercet_proto::v1::salvage_report::Pending;
+
+/// What has become of the lost entries.
+#[derive(Debug, Default)]
+pub struct Tally {
+    /// The entries that this run has booked. They count as present, too.
+    pub booked: u64,
+    pub present: u64,
+    pub left: Vec<LeftOut>,
+    /// The entries that need a decision, and those that wait for them.
+    pub undecided: Vec<Pending>,
+    pub waiting: Vec<Pending>,
+    /// The lines of both.
+    pub lines: Vec<String>,
+    /// The lost journals that this run has created again.
+    pub created: Vec<String>,
+}
+
+/// An entry or a change that a person has left out.
+#[derive(Debug)]
+pub struct LeftOut {
+    pub(super) name: String,
+    /// None for a change of the cluster.
+    pub(super) recorded_at_us: Option<i64>,
+}
