@@ -5,7 +5,7 @@
 
   <groupId>tercet</groupId>
   <artifactId>tercet-clients</artifactId>
-  <version>0.5.0</version>
+  <version>0.6.0</version>
   <packaging>pom</packaging>
   <description>Builds the Flink source together with the Java client that it contains</description>
 

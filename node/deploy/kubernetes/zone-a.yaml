@@ -53,7 +53,7 @@ spec:
       containers:
         # No liveness probe: a restart helps neither a node without a majority nor one whose disk has failed.
         - name: tercet
-          image: tercet:0.5.0
+          image: tercet:0.6.0
           args:
             - serve
             - --topology=/etc/tercet/topology/topology.toml
@@ -154,7 +154,7 @@ spec:
       containers:
         # No liveness probe: a restart helps neither a node without a majority nor one whose disk has failed.
         - name: tercet
-          image: tercet:0.5.0
+          image: tercet:0.6.0
           args:
             - serve
             - --topology=/etc/tercet/topology/topology.toml

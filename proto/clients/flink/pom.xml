@@ -5,7 +5,7 @@
 
   <groupId>tercet</groupId>
   <artifactId>tercet-flink</artifactId>
-  <version>0.5.0</version>
+  <version>0.6.0</version>
   <description>A source of Apache Flink for the journals of Tercet</description>
   <licenses>
     <license><name>MIT OR Apache-2.0</name></license>

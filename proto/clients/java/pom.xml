@@ -5,7 +5,7 @@
 
   <groupId>tercet</groupId>
   <artifactId>tercet-client</artifactId>
-  <version>0.5.0</version>
+  <version>0.6.0</version>
   <description>The client of Tercet, a replicated ledger store for payment clearing</description>
   <licenses>
     <license><name>MIT OR Apache-2.0</name></license>
