@@ -26,7 +26,7 @@ pub enum Standing {
     Returned,
 }
 
-/// What a report without a point asks of a node. Its interval encodes the request. Older nodes take one that they do not know for `Ask`.
+/// What a report without a point asks of a node. Its interval encodes the request. A node takes one that it does not know for `Ask`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreRequest {
     /// Returns the store's newest report.

@@ -56,7 +56,7 @@ pub(crate) struct ServeArgs {
     /// With an empty data directory: joins a cluster that exists, and never forms one
     #[arg(long)]
     join: bool,
-    /// Converts a data directory of release 0.4.0 or earlier (levels 1 to 4). Stop all nodes first; there is no way back. A newer directory is left as it is
+    /// Converts a data directory of levels 1 to 4. Stop all nodes first; there is no way back. A newer directory is left as it is
     #[arg(long)]
     migrate: bool,
     /// Where the node keeps its log and index; made if it is missing.

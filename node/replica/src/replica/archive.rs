@@ -7,7 +7,7 @@
 //! | `offload` | replaces old units by their heads |
 //!
 //! Invariants: a unit takes only records that are applied and flushed; a record is purged only when its unit is durable on this
-//! node; nothing is written before `TOPOLOGY` makes older versions refuse the directory; a failure leaves the records in the log.
+//! node; nothing is written before `TOPOLOGY` binds the directory to its cluster; a failure leaves the records in the log.
 
 mod job;
 pub(super) mod offload;

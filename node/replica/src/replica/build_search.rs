@@ -1,6 +1,6 @@
 //! Keeps the search indexes of the searched journals up to date, in the background.
 //!
-//! Invariants: nothing is stored below level 4, or on a disk that is short of space; a failure only makes searches slower.
+//! Invariants: nothing is stored before the directory has its `TOPOLOGY`, or on a disk that is short of space; a failure only makes searches slower.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

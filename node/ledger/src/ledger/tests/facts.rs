@@ -1,4 +1,4 @@
-//! Facts in tables: the index stays as small as what is live, and every answer is that of a ledger at level 2.
+//! Facts in tables: the index stays as small as what is live, and every answer is that of a ledger without checkpoints.
 
 use std::collections::BTreeSet;
 

@@ -607,12 +607,9 @@ fn check_shown(replica: &Replica, (name, expected): (&str, &ModelJournal), oracl
     for row in journal.balances(None, None, usize::MAX, shown).into_iter().filter(|_| has_same_terms) {
         let available = oracle.available(&(row.account.clone(), row.currency.clone()));
         assert_eq!(journal.available(&row, shown), available, "{name} as of {shown}: {row:?}");
-        // A checkpoint below level 4 does not keep it for a change that is not placed.
         let to_hold = journal.all_available(&row, shown).to_hold;
-        if to_hold.is_some() || Some(shown) >= replica.ledger.applied().map(|(_, index)| index) {
-            let expected = oracle.available_to_hold(&(row.account.clone(), row.currency.clone()));
-            assert_eq!(to_hold, expected, "{name} as of {shown}: {row:?}");
-        }
+        let expected = oracle.available_to_hold(&(row.account.clone(), row.currency.clone()));
+        assert_eq!(to_hold, expected, "{name} as of {shown}: {row:?}");
     }
     for (seq, known) in (1..).zip(&expected.entries) {
         if let Some(fate) = oracle.fate(&known.entry.key) {
