@@ -57,10 +57,7 @@ enum Step {
     /// Sets all directories aside, so that a restore can follow.
     Lose {},
     /// For a transcript that does not retry every key itself. The fixture's backup must restore to the same books.
-    Books {
-        #[serde(default)]
-        flags: String,
-    },
+    Books(books::Options),
     Metrics {
         certs: Option<String>,
         fields: BTreeSet<String>,
@@ -111,7 +108,7 @@ struct Run {
 /// What steps leave for later ones.
 struct Noted {
     variables: BTreeMap<String, String>,
-    books: Option<Books>,
+    books: Option<(books::Options, Books)>,
 }
 
 fn repeat_all(index: Index) {
@@ -147,9 +144,11 @@ fn repeat(fixture: &Path, index: Index) {
         }
     }
     assert_eq!(check_indexes_kept(&cluster), Ok(()), "{}\n{}", path.display(), cluster.logs());
-    if let Some(books) = noted.books.filter(|_| index == Index::Kept && cluster.path("backup").exists()) {
+    if let Some((options, books)) =
+        noted.books.filter(|_| index == Index::Kept && cluster.path("backup").exists())
+    {
         drop(cluster);
-        books::assert_restores(fixture, &books);
+        books::assert_restores(fixture, &options, &books);
     }
 }
 
@@ -175,8 +174,8 @@ fn perform(cluster: &mut Cluster, step: &Step, noted: &mut Noted) -> Result<(), 
             Ok(())
         }
         Step::Lose {} => check_indexes_kept(cluster).map(|()| cluster.lose()),
-        Step::Books { flags } => {
-            noted.books = Some(books::read_and_retry(cluster, flags)?);
+        Step::Books(options) => {
+            noted.books = Some((options.clone(), books::read_and_retry(cluster, options)?));
             Ok(())
         }
         Step::Metrics { certs, fields } => {
