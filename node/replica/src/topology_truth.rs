@@ -560,6 +560,20 @@ mod tests {
         assert_eq!(planned(4), [1, 2, 3, 4, 5]);
     }
 
+    /// A migrated node applies records from before the raise. With their level in `TOPOLOGY`, an older release would open the directory.
+    #[test]
+    fn an_older_level_of_group_zero_is_neither_stated_nor_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = Topology::default_on(7_000).unwrap();
+        let stored = || read(dir.path(), "").unwrap().map(|cluster| (cluster.version, cluster.level));
+        let truth = Truth::new(dir.path(), file.clone(), Some(cluster(&file, 2)), false).unwrap();
+        assert_eq!(truth.level(), level::OLDEST);
+        truth.learn(cluster(&file, 3), true).unwrap();
+        assert_eq!((truth.level(), stored()), (level::OLDEST, Some((3, level::OLDEST))));
+        truth.keep_copied(&cluster(&file, 4)).unwrap();
+        assert_eq!(stored(), Some((4, level::OLDEST)));
+    }
+
     /// A node that had only its file takes over the changes that are possible at run time, and stops if there are others.
     #[test]
     fn what_is_learnt_late_holds_or_ends_the_node() {

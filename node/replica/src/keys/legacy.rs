@@ -125,3 +125,51 @@ pub fn open_stored(index: &Arc<Index>, group: u32) -> Result<Ledger, LedgerError
         Err(error) => Err(LedgerError::Index(error.to_string())),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tercet_storage::StoreId;
+    use tercet_storage::folder::SimFolder;
+    use tercet_storage::index::TableOptions;
+
+    use super::*;
+    use crate::keys::read_index;
+    use crate::ledger::listed_tables;
+
+    /// Writes a checkpoint of level 1 with one run of so many keys, as far as a conversion reads it.
+    fn store_run(index: &Index, group: u32, keys: u32) {
+        let key_of = |rest: &[u8]| [&group.to_be_bytes(), rest].concat();
+        let record = |at: u32| [&[0, 12, 0, 0, 0, 0], format!("{at:08}").as_bytes(), &[1; 18]].concat();
+        let run = (key_of(b"K\0\0\0\0\0\0\0\x01"), Some((0..keys).flat_map(record).collect()));
+        index.commit(vec![run, (key_of(b"M"), Some(vec![0]))]).unwrap();
+    }
+
+    /// Once a conversion has begun, the former release refuses the directory.
+    #[test]
+    fn a_conversion_that_is_admitted_has_room_for_its_tables() {
+        const SPARE_BYTES: u64 = 64 << 10;
+        let (keys, folder) = (SledKeys(Arc::new(Index::in_memory())), Arc::new(SimFolder::new(0)));
+        keys.0.attach(folder.clone(), TableOptions { spare_bytes: SPARE_BYTES, ..TableOptions::default() });
+        (0..2).for_each(|group| store_run(&keys.0, group, 5_000));
+        let admitted = (0..100).find_map(|step| {
+            folder.set_capacity(Some(step * SPARE_BYTES));
+            Conversions::plan(&keys, 0..2).ok()
+        });
+        admitted.unwrap().run().unwrap();
+        assert!(folder.used_bytes() > 4 * SPARE_BYTES, "the spare space alone would hold the tables");
+    }
+
+    /// A release may have been stopped when it had converted only some groups.
+    #[test]
+    fn the_conversion_of_a_copy_writes_nothing_into_the_directory_whichever_group_is_old() {
+        for old in 0..2 {
+            let (dir, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            let store = StoreId([7; 16]);
+            store_run(&Index::open_of(&dir.path().join("index"), store).unwrap(), old, 1);
+            let keys = SledKeys(read_index(dir.path(), None, store, 2, scratch.path()).unwrap().unwrap());
+            Conversions::plan(&keys, 0..2).unwrap().run().unwrap();
+            assert_eq!(listed_tables(old, &keys).unwrap().len(), 1, "group {old}");
+            assert!(!dir.path().join(tercet_storage::table::DIR).exists(), "group {old}");
+        }
+    }
+}
