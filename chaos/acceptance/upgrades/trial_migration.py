@@ -44,6 +44,9 @@ def trial_payment_rules(dir):
     with Recorded(dir, "0e1e82f/rules") as cluster:
         j = RecordedSwitch(cluster.serve("--migrate"), dir, "unique")
 
+        # At once: the registry still has the level of 0.4.0.
+        assert json.loads(j.tercet("level", "raise", "--json", own=False)[0]) == {"level": speaks(TERCET)}
+
         def is_named():
             names = json.loads(j.tercet("status", "--json", own=False)[0])["journals_without_payment_rules"]
             return None if names is None else j.name in names

@@ -74,13 +74,13 @@ pub(crate) async fn level(command: LevelCommand) -> Result<(), Failure> {
 
 async fn raise(args: RaiseArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let before = client.topology().await?;
+    let before = client.topology().await?.level;
     let mut level = raise_when_known(&client, args.to).await?;
     if args.to != 0 && level > args.to {
         let why = format!("the cluster is at level {level}, and a level is never lowered to {}", args.to);
         return Err(Failure::new(Exit::Refused, why));
     }
-    if args.to == 0 && level == before.level && voters(&before).any(|node| node.speaks > level) {
+    if args.to == 0 && level == before && voters(&client.topology().await?).any(|node| node.speaks > level) {
         // The upgrade is not finished. The cluster's refusal names the nodes that are left.
         level = raise_when_known(&client, level + 1).await?;
     }

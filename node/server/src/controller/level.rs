@@ -32,6 +32,7 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
     let refused = |why| Refusal::new(Reason::LevelRefused, "level", why);
     let zero = node.group_zero()?;
     let outside = outside(node)?;
+    Box::pin(ensure_upgrades_registered(node, &outside)).await?;
     let asked = match u16::try_from(level) {
         Ok(0) => highest(node, &outside)?,
         Ok(level) if level <= crate::level::SPOKEN => level,
@@ -53,6 +54,24 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
         Proposed::NotLeader(_) => Err(Refusal::new(Reason::NoLeader, "", "leadership has just moved")),
         Proposed::Unknown(why) => Err(Refusal::new(Reason::OutcomeUnknown, "", why)),
     }
+}
+
+fn just_started(node: &Node, id: u64) -> Refusal {
+    let why = format!("{} has just started, and its level is not known yet: try again", node.name_of(id));
+    Refusal::new(Reason::LevelRefused, "level", why).because(Cause::NodeJustStarted)
+}
+
+/// Just after an upgrade or a migration, the registry still has the levels of the former programs, and a raise would stop short.
+async fn ensure_upgrades_registered(node: &Node, outside: &[u64]) -> Result<(), Refusal> {
+    let zero = node.group_zero()?;
+    if zero.state().ledger().speaking_less(crate::level::SPOKEN, outside).is_empty() {
+        return Ok(());
+    }
+    let answers = all_processes(node).await;
+    let ledger = zero.state().ledger();
+    let is_upgraded = |id: &u64| ledger.registered(*id).is_some_and(|known| known.level < answers[id].level);
+    let upgraded = answers.keys().filter(|id| !outside.contains(id)).find(|id| is_upgraded(id));
+    upgraded.map_or(Ok(()), |id| Err(just_started(node, *id)))
 }
 
 /// The registry learns of a start some moments after the node takes part. Until then it shows the level of the process before, and a node
@@ -78,11 +97,7 @@ async fn ensure_levels_known(node: &Node, level: u16) -> Result<Vec<u64>, Refusa
     // Nodes may have started, joined, or been registered while the answers were awaited.
     let unchecked = outside(node)?;
     match unregistered_starts(node, level, &unchecked)?.into_iter().find(|id| !is_ready(*id)) {
-        Some(id) => {
-            let name = node.name_of(id);
-            let why = format!("{name} has just started, and its level is not known yet: try again");
-            Err(Refusal::new(Reason::LevelRefused, "level", why).because(Cause::NodeJustStarted))
-        }
+        Some(id) => Err(just_started(node, id)),
         None => Ok(unchecked),
     }
 }
