@@ -69,12 +69,12 @@ impl Refusal {
         self
     }
 
-    /// Names the cause, if there is one.
+    /// Names the cause, if there is one. The debit cap is the plain case of LIMIT_EXCEEDED, and goes unnamed.
     #[must_use]
     pub fn because(self, cause: impl Into<Option<Cause>>) -> Self {
         match cause.into() {
+            None | Some(Cause::DebitCap) => self,
             Some(cause) => self.with(CAUSE, cause.as_str()),
-            None => self,
         }
     }
 
@@ -301,10 +301,11 @@ mod tests {
 
     #[test]
     fn every_cause_reaches_the_caller_and_a_later_one_is_none() {
-        for &cause in Cause::ALL {
+        for &cause in Cause::ALL.iter().filter(|cause| **cause != Cause::DebitCap) {
             let status = conflict().because(cause).into_status();
             assert_eq!(Refusal::from_status(&status).unwrap().cause(), Some(cause));
         }
+        assert_eq!(conflict().because(Cause::DebitCap), conflict());
         assert_eq!(conflict().because(None), conflict());
         assert_eq!(conflict().with(CAUSE, "not-yet-invented").cause(), None);
     }

@@ -25,7 +25,7 @@ macro_rules! causes {
 }
 
 causes! {
-    /// The postings would take an account below its floor or beyond its debit cap.
+    /// The postings would take an account below its floor or beyond its debit cap. Nodes do not send it.
     DebitCap "debit-cap",
     /// The postings would take an account above its ceiling.
     Ceiling "ceiling",

@@ -36,7 +36,11 @@ fn advice(refusal: &Refusal) -> Option<String> {
     if let Some(hint) = hint.filter(|hint| !hint.is_empty()) {
         return Some(hint.trim_start_matches("; ").to_owned());
     }
-    refusal.cause().map_or_else(|| for_reason(refusal).map(str::to_owned), |cause| for_cause(cause, &fact))
+    let plain = fact("short_by").map(|_| Cause::DebitCap);
+    refusal
+        .cause()
+        .or(plain)
+        .map_or_else(|| for_reason(refusal).map(str::to_owned), |cause| for_cause(cause, &fact))
 }
 
 fn for_reason(refusal: &Refusal) -> Option<&'static str> {
@@ -155,6 +159,14 @@ mod tests {
                 Some(
                     "run `tercet member promote d1`, `tercet member promote d2`, `tercet member remove c1` first",
                 ),
+            ),
+            (
+                refusal(Reason::LimitExceeded, Some(Cause::DebitCap), &[("short_by", "5")]),
+                Some("or change the cap with `tercet account limit ACCOUNT --currency CODE --cap AMOUNT`"),
+            ),
+            (
+                refusal(Reason::LimitExceeded, Some(Cause::HoldLimit), &[("short_by", "5")]),
+                Some("or change the limit with `tercet account limit`"),
             ),
             (currency("USD"), Some("`tercet journal amend --add-currency` adds one")),
             (currency("RMB"), Some("the ISO 4217 code is CNY")),
