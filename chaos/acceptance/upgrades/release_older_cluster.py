@@ -9,13 +9,15 @@ Invariants: without `--migrate` this build changes nothing in an old directory; 
 directories stay at it; in the end every replica holds exactly the acknowledged entries.
 """
 
+import json
 import os
 import tomllib
 from pathlib import Path
 
 import pytest
-from kit import EXIT_DIRECTORY, TERCET, Cluster, files_of, finished, stop, wait_for
+from kit import DAY, EXIT_DIRECTORY, EXIT_REFUSED, TERCET, Cluster, files_of, finished, run_tercet, stop, wait_for
 from kit.mixed import JOURNAL, MixedCluster
+from kit.settlement import pay
 from kit.versions import RELEASED, needs_release, speaks
 
 MIGRATED_LEVEL = 5
@@ -105,6 +107,32 @@ def trial(dir, program, start_new_node):
         assert node.is_running(), node.said()[-600:]
         migrate_all(mixed, flags)
     return f"from level {level}, {len(mixed.writers.receipts)} acknowledged entries, each once on every replica"
+
+
+@pytest.mark.long
+@pytest.mark.stage("upgrade")
+def trial_migrated_remote_node(dir):
+    """The city takes none of its messages, and yet is not lost: a takeover would split the ledger. Clients learn the city's level."""
+    level = MIGRATED_LEVEL - 1
+    with Cluster(dir, start=False) as cluster:
+        remote = cluster["c1"]
+        city = [node for node in cluster if node is not remote]
+        mixed = MixedCluster(cluster, RELEASED, level, through=city)
+        stop(remote)
+        remote.start("--migrate").assert_starts()
+        wait_for("the remote node states the city's level", lambda: remote.levels().level == level)
+
+        said = remote.refuses("takeover", "--plan")
+        assert "TAKEOVER_REFUSED" in said and f"level {level}" in said and all(node.name in said for node in city), said
+
+        endpoints = ",".join(node.endpoint for node in (remote, *city))
+        entry = json.dumps(pay("A", "B", 100, key="refused", businessDate=DAY))
+        said = run_tercet("append", "--journal", JOURNAL, "--file", "-", "--endpoint", endpoints, stdin=entry, code=EXIT_REFUSED).stderr
+        assert "LEVEL_REFUSED" in said, said
+
+        expect_unharmed(mixed, city, level)
+        assert remote.is_running(), remote.said()[-600:]
+        migrate_all(mixed, [])
 
 
 setup_module = needs_release
