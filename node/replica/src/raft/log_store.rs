@@ -36,6 +36,8 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Delay before a retry when the disk is full or the system is short of descriptors.
 const FULL_RETRY: Duration = Duration::from_millis(50);
+/// How long a stop waits for a write. A longer one counts as waiting for room.
+const STOP_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a read of a damaged entry is held back before openraft gets the error and shuts the group down. Longer than a leader
 /// takes to hand over.
 const DAMAGE_PATIENCE: Duration = Duration::from_secs(5);
@@ -206,6 +208,11 @@ impl LogStore {
     /// Submits an operation to the log and waits until it is durable. Retries while a full disk has no room for it.
     async fn durable(&self, submit: impl Fn(Done) -> Result<(), LogError>) -> io::Result<()> {
         let mut stopping = self.progress.stopping.subscribe();
+        let mut given_up = std::pin::pin!(async {
+            // This store owns the sender, so the wait ends only with the stop.
+            drop(stopping.wait_for(|stopping| *stopping).await);
+            tokio::time::sleep(STOP_PATIENCE).await;
+        });
         loop {
             let (tx, rx) = oneshot::channel();
             // The receiver is gone only if its task was cancelled.
@@ -229,8 +236,7 @@ impl LogStore {
             tokio::select! {
                 biased;
                 answer = answer => if answer? { return Ok(()) },
-                // This store owns the sender, so the wait ends only with the stop.
-                _ = stopping.wait_for(|stopping| *stopping) => {
+                () = &mut given_up => {
                     return Err(io::Error::other("the group stops while its log waits for room on the disk"));
                 }
             }
@@ -540,6 +546,15 @@ mod tests {
             !store.is_durable(&log_id(2, 12), Duration::ZERO).await,
             "an entry that the log does not hold"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_vote_that_is_being_written_at_a_stop_is_saved_without_an_error() {
+        let mut bed = Bed::new(LARGE, None);
+        let mut store = bed.store.clone();
+        store.stop_waiting();
+        bed.finishes(store.save_vote(&Vote::new(2, 1))).await.expect("it ends").unwrap();
+        assert_eq!(store.durable_term(), 2);
     }
 
     /// Regression: a read error ended the group, and with it the node. A limit of 160 descriptors was enough to cause it.
