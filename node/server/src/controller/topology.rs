@@ -22,6 +22,8 @@ const KEEP_AGAIN: Duration = Duration::from_secs(5);
 /// How long the caller waits until this node has applied a change, too.
 const LEARN_TIMEOUT: Duration = Duration::from_secs(5);
 const LEARN_PAUSE: Duration = Duration::from_millis(20);
+/// How long the answer about a new journal waits for the forming, which a disputed topology prevents.
+const FORMING_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a change is tried while others change the topology, too.
 const ATTEMPTS: u32 = 3;
 /// How long a change of members waits until the topology has the new roles.
@@ -76,6 +78,16 @@ pub(super) fn learn(node: &Node, cluster: Cluster, applied: bool) -> bool {
             false
         }
     }
+}
+
+/// Waits until this node states its cluster's level, but not for long. A new cluster takes journals some moments before it is formed.
+pub(crate) async fn until_formed(node: &Node) {
+    let formed = async {
+        while node.topology.cluster().is_none_or(|cluster| node.identity.level() < u32::from(cluster.level)) {
+            tokio::time::sleep(LEARN_PAUSE).await;
+        }
+    };
+    tokio::time::timeout(FORMING_TIMEOUT, formed).await.unwrap_or_default();
 }
 
 /// Follows the cluster's topology in group 0.

@@ -18,6 +18,7 @@ use super::bulk::{self, Place, Sieved};
 use super::in_work::Answered;
 use super::{answer, append_many, append_stream, asker_of, attempts, caller_of, entries, guard, refuse};
 use crate::access::Act;
+use crate::controller::topology::until_formed;
 use crate::doors::{Connection, Held};
 use crate::node::Node;
 use crate::raft::group::Group;
@@ -132,6 +133,10 @@ impl LedgerService {
         let request = request.into_inner();
         let journal = request.name.clone();
         let created = create_journal(&self.node, &*self.node.peers, caller, request).await;
+        if created.is_ok() && !self.from_peers {
+            // Otherwise the caller could take a new cluster for one that needs a raise.
+            until_formed(&self.node).await;
+        }
         self.answer(&journal, created)
     }
 
