@@ -9,7 +9,7 @@
 //!
 //! A stall is a freeze (`FIFREEZE`): writes wait, and finish when the file system thaws.
 //!
-//! Invariants: mounts are made in the harness's own mount namespace ([`super::namespace`]), so that they end with it, however it
+//! Invariants: mounts are made in the harness's own mount namespace, so that they end with it, however it
 //! ends; the loop device goes with its mount; the process that freezes a file system also thaws it, without the harness.
 
 use std::io::{self, Seek, SeekFrom, Write};
