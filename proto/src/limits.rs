@@ -38,6 +38,10 @@ pub const MAX_HELD_POSTINGS: usize = 1 << 20;
 pub const MAX_ACCOUNTS: usize = 8_000_000;
 /// The last fifth of [`MAX_ACCOUNTS`] is kept for journals with fewer accounts than this, because one writer must not shut out the others.
 pub const FEW_ACCOUNTS: usize = MAX_ACCOUNTS / 100;
+/// The floor that stands for none.
+pub const NO_FLOOR: i64 = i64::MIN;
+/// The ceiling that removes one.
+pub const NO_CEILING: i64 = i64::MAX;
 /// Fewest postings of an entry that has any (a note has none).
 pub const MIN_POSTINGS: usize = 2;
 /// Most postings of an entry.

@@ -189,6 +189,11 @@ pub trait Host: Send + Sync {
     /// Tells the user something that does not stop the work.
     fn warn(&self, message: &str);
 
+    /// Tells the user something harmless. Whatever may be wrong with money is a doubt instead.
+    fn notify(&self, _notice: crate::Notice, message: &str) {
+        self.warn(message);
+    }
+
     /// The message about a risk or a doubt, with what this program's user can do about its cause.
     fn advise(&self, objection: &Refusal) -> String {
         objection.message.clone()

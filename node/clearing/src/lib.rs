@@ -19,6 +19,7 @@ pub mod holds;
 pub mod house;
 #[allow(missing_docs)]
 pub mod import;
+mod notice;
 #[allow(missing_docs)]
 pub mod once;
 #[allow(missing_docs)]
@@ -36,4 +37,5 @@ pub mod typed;
 pub use context::{Context, Host, Journals, Progress, Reply, Work};
 pub use failure::closed_local_port;
 pub use failure::{Failure, FailureKind, describe_refusal};
+pub use notice::Notice;
 pub use tercet_ledger::records;

@@ -13,6 +13,8 @@
 pub mod access;
 pub mod approval;
 pub mod audit;
+pub mod conversion;
+pub mod floors;
 #[allow(missing_docs)]
 pub mod doubts;
 pub mod epoch;

@@ -231,6 +231,13 @@ pub fn is_cover_account(name: &str, role: Role, participant: &str) -> bool {
         && (name == CASH || name.starts_with(DRAWN) || [CLAIM, SHARE].iter().any(is_of_participant))
 }
 
+/// Whether an account only declares something or keeps a cover's books, so that nobody pays from it.
+#[must_use]
+pub fn is_marker(name: &str, role: Role, participant: &str) -> bool {
+    let declares = || [ALIAS, DELEGATE, RESERVED, FEES].iter().any(|prefix| name.starts_with(prefix));
+    role == Role::Internal && declares() || is_cover_account(name, role, participant)
+}
+
 /// The account whose declaration reserves `account` for clearing operators. Closing it ends the reservation.
 #[must_use]
 pub fn reservation(account: &str) -> String {

@@ -188,6 +188,20 @@ impl SealView {
 const PRODUCTION_RULES: u8 = 32 | 4 | 2 | 1;
 /// What `production` means never changes. Further rules would be another edition.
 const PRODUCTION_EDITION: u8 = 1;
+/// The bit which says that a byte with the following bits ends the body.
+const MORE_RULES: u8 = 128;
+const ALL_RULES: u8 = 1;
+const KEEPS_UNLIMITED: u8 = 2;
+const RAISES_CLASS: u8 = 4;
+
+/// Whether these bits may stand together in an amendment that adds so many currencies.
+const fn are_compatible(rules: u8, more: u8, currencies: usize) -> bool {
+    if more & ALL_RULES == 0 {
+        more & !RAISES_CLASS == 0
+    } else {
+        more <= ALL_RULES | KEEPS_UNLIMITED | RAISES_CLASS && rules == MORE_RULES && currencies == 0
+    }
+}
 
 /// The body of an AMENDMENT entry, read in place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -212,6 +226,12 @@ pub struct AmendmentView<'a> {
     /// Whether it lets holds state their own time-out.
     #[doc(hidden)]
     pub own_hold_timeouts: bool,
+    /// Whether it gives the journal every rule.
+    pub all_rules: bool,
+    /// Whether the accounts without a floor stay without one then.
+    pub keeps_unlimited: bool,
+    /// Whether it raises the journal's class to `geo`.
+    pub raises_class: bool,
     currencies: &'a [[u8; 4]],
 }
 
@@ -232,10 +252,10 @@ impl<'a> AmendmentView<'a> {
         let has_content = rules > 0 || count > 0;
         let hold_timeout_seconds = (rules & 8 != 0).then(|| reader.u32("amendment")).transpose()?;
         let production = rules & 32 != 0;
-        if rules > 0b111_1111
-            || production
-                && (rules & PRODUCTION_RULES != PRODUCTION_RULES
-                    || reader.u8("amendment")? != PRODUCTION_EDITION)
+        let edition = production.then(|| reader.u8("amendment")).transpose()?;
+        let more = (rules & MORE_RULES != 0).then(|| reader.u8("amendment")).transpose()?;
+        if more.is_some_and(|more| more == 0 || !are_compatible(rules, more, count))
+            || production && (rules & PRODUCTION_RULES != PRODUCTION_RULES || edition != Some(PRODUCTION_EDITION))
             || hold_timeout_seconds > Some(MAX_HOLD_TIMEOUT_SECONDS)
             || !has_content
             || count > MAX_CURRENCIES
@@ -245,6 +265,8 @@ impl<'a> AmendmentView<'a> {
         }
         let [session_caps, unique_references, settle_by_account, release_inherited_holds] =
             [1, 2, 4, 16].map(|bit| rules & bit != 0);
+        let [all_rules, keeps_unlimited, raises_class] =
+            [ALL_RULES, KEEPS_UNLIMITED, RAISES_CLASS].map(|bit| more.unwrap_or(0) & bit != 0);
         Ok(Self {
             session_caps,
             unique_references,
@@ -253,6 +275,9 @@ impl<'a> AmendmentView<'a> {
             release_inherited_holds,
             production,
             own_hold_timeouts: rules & 64 != 0,
+            all_rules,
+            keeps_unlimited,
+            raises_class,
             currencies,
         })
     }
@@ -260,13 +285,27 @@ impl<'a> AmendmentView<'a> {
     /// Digits that are named are not compared with ISO 4217 here: a stored entry must encode alike when that list has changed.
     pub(super) fn write(body: &v1::Amendment, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let added = &body.add_currencies;
+        let raises_class = body.default_class() == v1::DurabilityClass::Geo;
+        if body.default_class != 0 && !raises_class {
+            let why = "a journal's class can only be raised, to GEO";
+            return Err(Refusal::new(Reason::ClassInvalid, "amendment.default_class", why));
+        }
+        let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let more = bit(body.all_rules, ALL_RULES)
+            | bit(body.keeps_unlimited, KEEPS_UNLIMITED)
+            | bit(raises_class, RAISES_CLASS);
         let rules = u8::from(body.session_caps)
             | u8::from(body.unique_references) << 1
             | u8::from(body.settle_by_account) << 2
             | u8::from(body.hold_timeout_seconds.is_some()) << 3
             | u8::from(body.release_inherited_holds) << 4
             | u8::from(body.own_hold_timeouts) << 6
-            | if body.production { PRODUCTION_RULES } else { 0 };
+            | bit(body.production, PRODUCTION_RULES)
+            | bit(more != 0, MORE_RULES);
+        if !are_compatible(rules, more, added.len()) {
+            let why = "keeps_unlimited needs all_rules, and only it and default_class may stand beside that";
+            return Err(Refusal::new(Reason::KindInvalid, "amendment", why));
+        }
         if body.hold_timeout_seconds > Some(MAX_HOLD_TIMEOUT_SECONDS) {
             let why = format!(
                 "a time-out is at most {MAX_HOLD_TIMEOUT_SECONDS} seconds; give longer holds an expires_on"
@@ -297,6 +336,7 @@ impl<'a> AmendmentView<'a> {
         }
         out.extend(body.hold_timeout_seconds.into_iter().flat_map(u32::to_le_bytes));
         out.extend(body.production.then_some(PRODUCTION_EDITION));
+        out.extend((more != 0).then_some(more));
         Ok(())
     }
 
@@ -322,6 +362,9 @@ impl<'a> AmendmentView<'a> {
             release_inherited_holds,
             production,
             own_hold_timeouts: self.own_hold_timeouts,
+            all_rules: self.all_rules,
+            keeps_unlimited: self.keeps_unlimited,
+            default_class: if self.raises_class { v1::DurabilityClass::Geo.into() } else { 0 },
         }
     }
 }

@@ -299,7 +299,7 @@ pub struct AccountRule {
     pub role: i32,
     #[prost(enumeration = "account_rule::Status", tag = "5")]
     pub status: i32,
-    /// Each replaces the account's limits in its currency, both of them.
+    /// Each changes the account's limits in its currency. An absent floor or ceiling stays as it is.
     #[prost(message, repeated, tag = "6")]
     pub limits: ::prost::alloc::vec::Vec<Limit>,
 }
@@ -318,13 +318,18 @@ pub mod account_rule {
     )]
     #[repr(i32)]
     pub enum Role {
-        /// Changes an account. The entry that declares it names a role.
+        /// Changes an account. The entry that declares it names a role. In a listing: the account had postings when its journal was converted,
+        /// and can still be declared.
         Unspecified = 0,
         /// Its balance is what its participant owes or gets, over all sessions that are not settled.
         Position = 1,
         Settlement = 2,
+        /// One with a participant is that participant's pool: writers move it together with its POSITION accounts, and by the same amount.
         Transit = 3,
         Internal = 4,
+        /// A customer's wallet, which is never settled. Writers may declare it. In an entry that posts to it, the postings to POSITION accounts
+        /// must net to zero in each currency.
+        Customer = 5,
     }
     impl Role {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -338,6 +343,7 @@ pub mod account_rule {
                 Self::Settlement => "SETTLEMENT",
                 Self::Transit => "TRANSIT",
                 Self::Internal => "INTERNAL",
+                Self::Customer => "CUSTOMER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -348,6 +354,7 @@ pub mod account_rule {
                 "SETTLEMENT" => Some(Self::Settlement),
                 "TRANSIT" => Some(Self::Transit),
                 "INTERNAL" => Some(Self::Internal),
+                "CUSTOMER" => Some(Self::Customer),
                 _ => None,
             }
         }
@@ -412,10 +419,11 @@ pub mod account_rule {
 pub struct Limit {
     #[prost(string, tag = "1")]
     pub currency: ::prost::alloc::string::String,
-    /// balance - held debits never falls below it: -1000000 is a debit cap, 0 a prefunded account. Absent: no limit.
+    /// balance - held debits never falls below it: -1000000 is a debit cap, 0 a prefunded account, and -2^63 none. It is 0 until somebody
+    /// sets it; only TRANSIT and SETTLEMENT accounts begin without one.
     #[prost(int64, optional, tag = "2")]
     pub floor: ::core::option::Option<i64>,
-    /// balance + held credits never rises above it.
+    /// balance + held credits never rises above it. 2^63-1 removes it.
     #[prost(int64, optional, tag = "3")]
     pub ceiling: ::core::option::Option<i64>,
 }
@@ -553,6 +561,16 @@ pub struct Amendment {
     /// Lets later holds state their own time-out, for good. `tercet verify` before 0.5.0 cannot check the journal then. Set no other field.
     #[prost(bool, tag = "8")]
     pub own_hold_timeouts: bool,
+    /// Gives the journal every rule: docs/clearing/production.md. The cluster appends it by itself, as seq 1 of a new journal, and to convert one
+    /// of an earlier release. Only the next two fields may be set beside it.
+    #[prost(bool, tag = "9")]
+    pub all_rules: bool,
+    /// With all_rules: the accounts that have no floor stay without one in the journal's present currencies. Otherwise they get the floor 0.
+    #[prost(bool, tag = "10")]
+    pub keeps_unlimited: bool,
+    /// GEO raises the journal's class, for good. No other value can be set.
+    #[prost(enumeration = "DurabilityClass", tag = "11")]
+    pub default_class: i32,
 }
 /// A gRPC status as data.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -827,6 +845,15 @@ pub struct Journal {
     /// The seq of the amendment that lets holds state their own time-out. 0: there is none.
     #[prost(uint64, tag = "23")]
     pub own_hold_timeouts_from: u64,
+    /// The seq of the amendment that has given it every rule. 0: an earlier release has made it, and it is not converted yet.
+    #[prost(uint64, tag = "24")]
+    pub all_rules_from: u64,
+    /// The accounts that were declared up to this seq were open to writers before the conversion, and stay so unless they are reserved.
+    #[prost(uint64, tag = "25")]
+    pub open_accounts_until: u64,
+    /// The seq of the amendment that has raised its class to GEO. 0: there is none.
+    #[prost(uint64, tag = "26")]
+    pub geo_from: u64,
 }
 /// Nested message and enum types in `Journal`.
 pub mod journal {
@@ -1323,13 +1350,13 @@ impl HashAlgorithm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum AccountsRule {
-    /// As FREE.
+    /// As DECLARED.
     Unspecified = 0,
-    /// On first use.
+    /// On first use. Only journals of earlier releases were created so.
     Free = 1,
     /// By an ACCOUNT entry. Postings to other accounts are refused as ACCOUNT_UNKNOWN.
     Declared = 2,
-    /// Only in CreateJournalRequest: as DECLARED, and it implies `production`.
+    /// Only in CreateJournalRequest: as DECLARED.
     DeclaredForProduction = 3,
 }
 impl AccountsRule {
@@ -1360,9 +1387,9 @@ impl AccountsRule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum DaysRule {
-    /// As LABELS.
+    /// As SESSIONS.
     Unspecified = 0,
-    /// Whatever the client says, from the journal's date on.
+    /// No sessions: whatever the client says, from the journal's date on, and only once that date has begun.
     Labels = 1,
     /// The journal's sessions decide to which date an entry belongs. Entries of other dates are refused.
     Sessions = 2,
@@ -1421,6 +1448,7 @@ impl LateRule {
         }
     }
 }
+/// A new journal has every rule. If the journal exists, each field that is left unspecified matches it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateJournalRequest {
     #[prost(string, tag = "1")]
@@ -1428,7 +1456,7 @@ pub struct CreateJournalRequest {
     /// 1-16 currencies, no code twice.
     #[prost(message, repeated, tag = "2")]
     pub currencies: ::prost::alloc::vec::Vec<Currency>,
-    /// Unspecified means CITY.
+    /// Unspecified means GEO.
     #[prost(enumeration = "DurabilityClass", tag = "3")]
     pub default_class: i32,
     #[prost(string, tag = "4")]
@@ -1439,13 +1467,14 @@ pub struct CreateJournalRequest {
     pub late: i32,
     #[prost(enumeration = "DaysRule", tag = "7")]
     pub days: i32,
-    /// Refuses every key, account and participant that is not plain (see Entry).
+    /// These two name the default. They refuse a journal of an earlier release that lacks the rule.
     #[prost(bool, tag = "8")]
     pub plain_names: bool,
-    /// Creates a production journal: it has declared accounts, sessions, and Amendment.production as seq 1. `accounts` must be
-    /// DECLARED_FOR_PRODUCTION.
     #[prost(bool, tag = "9")]
     pub production: bool,
+    /// Only for salvage, while a recovery is open: creates a lost journal of an earlier release with the rules that it began with.
+    #[prost(bool, tag = "10")]
+    pub salvaged: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetJournalRequest {
@@ -4444,6 +4473,15 @@ pub struct GroupStatus {
     pub joining_ids: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "132")]
     pub leaving_ids: ::prost::alloc::vec::Vec<u64>,
+    /// How many of its journals an earlier release has made, and are not converted yet.
+    #[prost(uint64, tag = "140")]
+    pub unconverted_journals: u64,
+    /// How many have class GEO.
+    #[prost(uint64, tag = "141")]
+    pub geo_journals: u64,
+    /// An operator has let class GEO do without the remote site, although the topology does not, and has not revoked that.
+    #[prost(bool, tag = "142")]
+    pub has_emergency_policy: bool,
 }
 /// A group's units and tables on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -117,4 +117,16 @@ causes! {
     NodesBehind "nodes-behind",
     /// The level of a node is not known yet. The raise can be repeated soon.
     NodeJustStarted "node-just-started",
+    /// The conversion of a journal needs a decision. Facts: `journal`, the first of them.
+    ConversionUndecided "conversion-undecided",
+    /// The request needs a higher level than the cluster has.
+    LevelTooLow "level-too-low",
+    /// An earlier release has made the journal, and it is not converted yet. Facts: `journal`.
+    NotConverted "not-converted",
+    /// An entry moves a wallet and a bank's position, and no other bank funds that.
+    WalletUnfunded "wallet-unfunded",
+    /// The journal has no sessions, and the entry's date has not begun anywhere.
+    DateNotBegun "date-not-begun",
+    /// Class `geo` is refused, because a site is out of reach. Facts: `site`.
+    SiteAway "site-away",
 }

@@ -10,6 +10,10 @@ use crate::common::output::{progress_bar, progress_bytes, progress_counter, warn
 pub(super) struct Terminal;
 
 impl Host for Terminal {
+    fn notify(&self, notice: tercet_clearing::Notice, message: &str) {
+        crate::common::output::notify(notice, message);
+    }
+
     fn warn(&self, message: &str) {
         warn(message);
     }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use comfy_table::{Cell, CellAlignment, Table, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
+use tercet_clearing::Notice;
 use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 
@@ -95,10 +96,19 @@ pub(crate) fn warn(message: &str) {
     }
 }
 
+/// Writes a harmless notice to standard error. Whatever may be wrong with money stops the command instead.
+pub fn notify(notice: Notice, message: &str) {
+    if IS_JSON.load(Ordering::Relaxed) {
+        self::notice(&json!({ "warning": { "notice": notice.name(), "message": message } }).to_string());
+    } else {
+        tercet_replica::stderr::warn(&format!("tercet: warning: {message}"));
+    }
+}
+
 /// Warns if a name on the command line is not plain: it may not be the one that it looks like.
 pub(crate) fn warn_if_odd(name: &str) {
     if let Some(odd) = OddCharacter::of(name) {
-        warn(&format!("{} has {odd}", quote(name)));
+        notify(Notice::OddName, &format!("{} has {odd}", quote(name)));
     }
 }
 
