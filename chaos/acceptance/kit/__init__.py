@@ -14,10 +14,10 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 from kit.access import grant
 from kit.client import Client, Refused, eventually
-from kit.cluster import ALONE, CITY, LONG_RTT_MS, NEAR_RTT_MS, NODES, REMOTE_LINES, SITES, Cluster
-from kit.commands import finished, json_lines, run_tercet, succeeded, tercet_says
+from kit.cluster import ALONE, CITY, LONG_RTT_MS, NEAR_RTT_MS, NODES, REMOTE_LINES, SITES, SIX_NODES, SIX_REMOTE_LINES, Cluster
+from kit.commands import create_by_command, finished, json_lines, run_tercet, succeeded, tercet_says
 from kit.damage import flip_bit
-from kit.entries import postings
+from kit.entries import ACCOUNTS, SETUP_SEQS, declaration, is_setup, postings
 from kit.folders import files_of, sizes_and_times
 from kit.line import Line, set_cut
 from kit.load import Load

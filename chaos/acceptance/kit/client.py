@@ -5,11 +5,14 @@ import threading
 
 import grpc
 from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.json_format import ParseDict
 from google.protobuf.message_factory import GetMessageClass
 from google.rpc import error_details_pb2
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from grpc_status import rpc_status
 
+from kit.entries import ACCOUNTS, declaration, is_setup
+from kit.protocol import CITY_CLASS, CUSTOMER, DAY, DECLARED, INTERNAL, LABELS, SESSIONS
 from kit.waiting import wait_for
 
 
@@ -103,18 +106,41 @@ class Client:
     def status(self, timeout=5.0):
         return self.call("GetStatus", self.type("GetStatusRequest")(), timeout, service="Admin")
 
-    def create_journal(self, name, durability_class=0, currency="CNY", timeout=20.0):
-        request = self.type("CreateJournalRequest")(name=name, business_date="2026-01-05", default_class=durability_class)
+    def create_journal(self, name, durability_class=0, currency="CNY", timeout=20.0, accounts=()):
+        """Makes a journal without sessions, of class CITY unless told otherwise, and declares ACCOUNTS and `accounts`. It may be repeated.
+
+        An earlier release makes a journal with free accounts, in which nothing is declared. Below level 6, this one makes only journals with
+        sessions, and has no wallets.
+        """
+        request = self.type("CreateJournalRequest")(name=name, business_date=DAY, default_class=durability_class or CITY_CLASS)
         request.currencies.add(code=currency, digits=2)
-        return self.call("CreateJournal", request, timeout)
+        if not hasattr(request, "days"):
+            return self.call("CreateJournal", request, timeout)
+        request.days = LABELS
+        try:
+            made = self.call("CreateJournal", request, timeout)
+        except Refused as refusal:
+            if refusal.reason != "LEVEL_REFUSED":
+                raise
+            request.days = SESSIONS
+            made = self.call("CreateJournal", request, timeout)
+        if made.accounts == DECLARED:
+            self.declare(name, [*ACCOUNTS, *accounts], [currency], timeout, role=CUSTOMER if made.days == LABELS else INTERNAL)
+        return made
+
+    def declare(self, journal, names, currencies=("CNY",), timeout=20.0, **how):
+        """Declares wallets without a floor, one seq each. It may be repeated. `how` is for `declaration`."""
+        entries = [declaration(name, currencies, **how) for name in dict.fromkeys(names)]
+        request = ParseDict({"journal": journal, "entries": entries}, self.type("AppendRequest")())
+        return list(self.call("Append", request, timeout).receipts)
 
     def entries(self, journal, keys, amount=100, payload=b"", durability_class=0, currency="CNY"):
         """An append request with one payment a key."""
         request = self.type("AppendRequest")(journal=journal, durability_class=durability_class)
         for key in keys:
             entry = request.entries.add(key=key, kind=1, business_date="2026-01-05", payload=payload)
-            entry.postings.add(account="工商银行", side=1, amount=amount, currency=currency)
-            entry.postings.add(account="BANK-B", side=2, amount=amount, currency=currency)
+            entry.postings.add(account=ACCOUNTS[0], side=1, amount=amount, currency=currency)
+            entry.postings.add(account=ACCOUNTS[1], side=2, amount=amount, currency=currency)
         return request
 
     def append(self, journal, keys, timeout=20.0, **how):
@@ -124,6 +150,10 @@ class Client:
         """All entries of a journal."""
         answers = self.call("Read", self.type("ReadRequest")(journal=journal, **how), timeout)
         return [entry for answer in answers for entry in answer.entries]
+
+    def read_appended(self, journal, timeout=60.0, **how):
+        """The entries of a journal without its rules and the kit's declarations."""
+        return [stored for stored in self.read(journal, timeout, **how) if not is_setup(stored.entry.key)]
 
 
 def eventually(call):

@@ -1,4 +1,4 @@
-"""Five real nodes on loopback, in the default topology."""
+"""Real nodes on loopback: five, or six with a second remote node."""
 
 import contextlib
 import os
@@ -12,11 +12,13 @@ from kit.node import Node
 from kit.pki import Pki
 from kit.waiting import wait_for
 
-# Name, id, zone of the default topology, 2-2-1.
+# Name, id, zone: 2-2-1, and 2-2-2.
 NODES = [("a1", 1, "a"), ("a2", 2, "a"), ("b1", 3, "b"), ("b2", 4, "b"), ("c1", 5, "c")]
+SIX_NODES = [*NODES, ("c2", 6, "c")]
 CITY = ["a1", "a2", "b1", "b2"]
 # The `lines` between the city and the remote site, in both directions.
 REMOTE_LINES = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
+SIX_REMOTE_LINES = [pair for name in CITY for remote in ("c1", "c2") for pair in ((name, remote), (remote, name))]
 # Round trips that make short election time-outs.
 NEAR_RTT_MS = {"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}
 SITES = {"a": "east", "b": "east", "c": "west"}
@@ -28,19 +30,19 @@ ALWAYS_TLS = bool(os.environ.get("TERCET_TRIAL_TLS"))
 
 
 class Cluster:
-    """The default topology on loopback; `tail` is TOML after it, `storage` more of its table `[storage]`, `groups` the number of Raft groups.
+    """`nodes` on loopback; `tail` is TOML after the topology, `storage` more of its table `[storage]`, `groups` the number of Raft groups.
 
     `timing` is more of the table `[timing]`. With `tls`, or TERCET_TRIAL_TLS=1, everybody speaks TLS. `lines` names pairs like ("a1", "c1"):
     what a1 dials of c1's peer address goes through `cluster.line["a1", "c1"]`.
     """
 
-    def __init__(self, dir, groups=1, tail="", storage="", lines=(), rtt_ms=None, start=True, tls=ALWAYS_TLS, name="outside", timing=""):
+    def __init__(self, dir, groups=1, tail="", storage="", lines=(), rtt_ms=None, start=True, tls=ALWAYS_TLS, name="outside", timing="", nodes=NODES):
         self.name, self.timing = name, timing
         self.dir, self.groups, self.tail, self.storage = Path(dir), groups, tail, storage
         self.rtt_ms = rtt_ms or {"a-b": 1.0, "a-c": 30.0, "b-c": 30.0}
         if os.environ.get("TERCET_TRIAL_PATIENT"):
             self.rtt_ms = LONG_RTT_MS
-        self.nodes = {one[0]: Node(self, *one) for one in NODES}
+        self.nodes = {one[0]: Node(self, *one) for one in nodes}
         self.line = {(a, b): Line(self.nodes[b].peer) for a, b in lines}
         self.dir.mkdir(parents=True, exist_ok=True)
         for node in self.nodes.values():

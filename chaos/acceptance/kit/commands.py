@@ -3,6 +3,8 @@
 import json
 import subprocess
 
+from kit.entries import ACCOUNTS, declaration
+from kit.protocol import DAY
 from kit.surroundings import TERCET
 
 
@@ -23,6 +25,15 @@ def tercet_says(*arguments, **how):
     """Standard output, and then standard error."""
     done = run_tercet(*arguments, **how)
     return done.stdout + done.stderr
+
+
+def create_by_command(endpoint, journal, *flags, accounts=ACCOUNTS, currencies=("CNY",), date=DAY, durability_class="city"):
+    """Makes a journal like `Client.create_journal`, by this release's commands. `flags`, such as --certs, go to both of them."""
+    named = [word for code in currencies for word in ("--currency", code)]
+    settings = [*named, "--business-date", date, "--no-sessions", "--class", durability_class]
+    run_tercet("journal", "create", journal, *settings, "--endpoint", endpoint, *flags)
+    if lines := "".join(json.dumps(declaration(name, currencies, date)) + "\n" for name in accounts):
+        run_tercet("append", "--journal", journal, "--file", "-", "--endpoint", endpoint, *flags, stdin=lines)
 
 
 def json_lines(text):
