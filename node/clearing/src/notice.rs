@@ -37,6 +37,11 @@ macro_rules! notices {
 notices! {
     // Any command.
     OddName "odd-name" "The node refuses a new name that is not plain, so the name is either known or leads to a refusal.",
+    Overridden "overridden" "It repeats a doubt that somebody has overridden by name, with a reason.",
+    Retrying "retrying" "A request or a round of the backup is repeated. If that never succeeds, the exit code or the nodes' alarm of a stale backup says so.",
+    SpareKey "spare-key" "One of several keys is missing or does not fit. Another one opens the data, or the command fails.",
+    Context "context" "It is about the file of contexts on this machine, and nothing is sent to a cluster.",
+    SeveralMoments "several-moments" "Each row is right as of its own seq, and the output says so. No step is decided from a listing.",
 
     // Journals, accounts and payments.
 
@@ -45,6 +50,30 @@ notices! {
     // Settlement, sessions and days.
 
     // Statements, packs and reconciliation.
+    NotFinal "not-final" "The date is not frozen or not sealed yet. The output is right as of the seq or for the day hash that it states.",
+    RefusedEntry "refused-entry" "The proof itself says that its entry was refused, and both verifiers print that.",
+    DetailNotCompared "detail-not-compared" "It is a name, a text or a further figure, or the flags leave it out. Whatever may be a payment of the account is the doubt `not-compared`.",
+    OnlyCsv "only-csv" "A camt.053 cannot hold the amount. The CSV has the whole statement.",
+    PackReplaced "pack-replaced" "The earlier pack is of another date, and can be made again byte for byte.",
+    UnprovenDigits "unproven-digits" "All amounts are proven in minor units. The pack of the date that added the currency proves where its decimal point stands.",
 
     // The cluster, security, storage and recovery.
+    OutOfScope "out-of-scope" "It names what this run was not given to read. The verdict is only about the rest.",
+    DamageBypassed "damage-bypassed" "A damaged copy is passed over or written again. If a record that is needed has no other copy, the command fails.",
+    Tampering "tampering" "It says more about damage for which the command exits with 5.",
+    BackupDamaged "backup-damaged" "Stopping a running backup would leave new payments without a copy, too. `backup run --once` and `backup verify` do not exit with 0 for it.",
+    BackupStore "backup-store" "A backup begins, or its store or its keys have changed. The cluster has every record, and the round writes what the store lacks.",
+    BackupPending "backup-pending" "A checkpoint, a point or its report is still to come. No record is lost by that, and the next round makes up for it.",
+    BackupClock "backup-clock" "This machine's clock and the backup's differ. The times of the nodes or of the entries count instead.",
+    BackupBeforeTakeover "backup-before-takeover" "The cluster has every entry of the point, and the drill counts what the point lacks against its target.",
+    PlanDetail "plan-detail" "The plan states it, and changes nothing. A loss in it was asked for with `--partial`, `--point`, `--until` or `--through`.",
+    RestoreDetail "restore-detail" "It tells how to start the restored nodes. A node that is started otherwise refuses, or raises an alarm.",
+    RecoveryDetail "recovery-detail" "It is about the cluster's protection from now on. Every acknowledged entry is still counted by the verdict of `recovery status`.",
+    WriteOff "write-off" "It says what is given up by a command that exists for that, and that records who did it and why. A later salvage can still book it.",
+    OldDirectory "old-directory" "The old directory is kept whole, and its history stays open until it is salvaged or written off.",
+    MigrationSource "migration-source" "The old directories stay as they are, and a migration refuses if acknowledged entries may be missing.",
+    Unencrypted "unencrypted" "It is about who can read a disk, and changes no entry. A node that has lost its encryption raises an alarm.",
+    UnmatchedName "unmatched-name" "The name matches nothing yet, and the table is refused if that would leave a journal with payments open or a denied key working.",
+    DeniedNodes "denied-nodes" "A denial must not wait. Payments that cannot be placed without those nodes are refused, and `health` shows it.",
+    Unreachable "unreachable" "An address or a certificate does not fit, so connections fail. No request is answered wrongly.",
 }

@@ -36,13 +36,17 @@ pub enum Doubt {
     ValueDate,
     Restored,
     SuspectRecord,
+    NotCompared,
+    LostRecords,
+    OtherHistory,
+    PlanOutdated,
     UnusualStep,
     IncompleteFile,
     HiddenRows,
     StaleFormulas,
 }
 
-const NAMES: [(Doubt, &str); 17] = [
+const NAMES: &[(Doubt, &str)] = &[
     (Doubt::SkippedDays, "skipped-days"),
     (Doubt::FutureDate, "future-date"),
     (Doubt::OpenRecovery, "open-recovery"),
@@ -56,6 +60,10 @@ const NAMES: [(Doubt, &str); 17] = [
     (Doubt::ValueDate, "value-date"),
     (Doubt::Restored, "restored"),
     (Doubt::SuspectRecord, "suspect-record"),
+    (Doubt::NotCompared, "not-compared"),
+    (Doubt::LostRecords, "lost-records"),
+    (Doubt::OtherHistory, "other-history"),
+    (Doubt::PlanOutdated, "plan-outdated"),
     (Doubt::UnusualStep, "unusual-step"),
     (Doubt::IncompleteFile, "incomplete-file"),
     (Doubt::HiddenRows, "hidden-rows"),
