@@ -323,7 +323,7 @@ def derived_id(*parts: bytes) -> str:
 def percent_encoded(name: str, letters: str) -> str:
     return re.sub(rf"^[-.]|\.$|[^-.0-9_{letters}]", lambda found: "".join(f"%{byte:02X}" for byte in found[0].encode()), name)
 
-def verify(pack: Path | None, expect: str | None, previous: Path | None, proof: list[Path]) -> None:
+def verify(pack: Path | None, expect: str | None, previous: Path | None, proof: list[Path]) -> list[str]:
     if pack:
         day_hash = (now := verify_pack(pack)).hash.hex()
         check(expect in (None, day_hash), f"the day hash is {day_hash}, not {expect}")
@@ -334,17 +334,20 @@ def verify(pack: Path | None, expect: str | None, previous: Path | None, proof: 
             closings = Counter({key: row.closing for key, row in before.rows.items()})
             check(closings == Counter({key: row.opening for key, row in now.rows.items()}), "the openings differ")
             check(before.digits | now.digits == now.digits | before.digits, "a currency has other digits in the previous pack")
-    print(*[verify_proof(path, expect or day_hash) for path in proof], f"ok: day hash {expect or day_hash + ' (not compared: no --expect)'}", sep="\n")
+    return [*(verify_proof(path, expect or day_hash) for path in proof), f"ok: day hash {expect}"]
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pack", type=Path, nargs="?", help="the pack's folder; a proof with --expect needs none")
-    parser.add_argument("--expect", type=str.lower, metavar="HASH", help="the day hash, as `tercet day seal` prints it")
+    parser.add_argument("--expect", type=str.lower, metavar="HASH", help="the day hash, as `tercet day seal` prints it; nothing passes without it")
     parser.add_argument("--previous", type=Path, metavar="DIR", help="the pack of the date before")
     parser.add_argument("--proof", type=Path, action="append", default=[], metavar="FILE", help="a file of `tercet prove`")
     if not (args := parser.parse_args()).pack and (args.previous or not args.proof or not args.expect):
         parser.error("name a pack, or only --proof and --expect")
     try:
-        verify(**vars(args))
+        verdict = verify(**vars(args))
     except FAULTS as error:
         parser.exit(5, f"FAILED: {error if isinstance(error, (ValueError, OSError)) else repr(error)}\n")
+    if not args.expect:
+        parser.exit(2, "not verified: the pack agrees with itself, as a forged one would. Give --expect with the day hash of its seal\n")
+    print(*verdict, sep="\n")

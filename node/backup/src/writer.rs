@@ -17,7 +17,7 @@ use crate::error::{BackupError, Damage, Fault, Result, sift};
 use crate::keyring::Keyring;
 use crate::keys::{Keys, Wrappers};
 use crate::live::{Log, View};
-use crate::name::{ClusterId, PointName, name_records};
+use crate::name::{ClusterId, PointName};
 use crate::point::{Holes, Piece, Point};
 use crate::records::Follow;
 use crate::repository::Repository;
@@ -40,7 +40,9 @@ pub struct Round {
     pub damage: Vec<Damage>,
     /// False if the point may need one of those. Others are spare wrapped keys, and objects of other epochs.
     pub is_whole: bool,
-    /// What an operator should know.
+    /// What the point lacks, because it is lost on every node. Known only if the round has met such a hole.
+    pub holes: Vec<Holes>,
+    /// What an operator should know of the store and its keys.
     pub warnings: Vec<String>,
 }
 
@@ -348,11 +350,7 @@ impl Writer {
         self.unbridged =
             if is_due || copier.has_stored_holes { repository.unbridged(&point)? } else { Vec::new() };
         damage.extend(self.unbridged.iter().cloned());
-        if copier.has_stored_holes {
-            warnings.extend(repository.holes(&point)?.iter().map(|Holes { group, lost, .. }| {
-                format!("group {group}: {} are lost on every node, so the backup lacks them; `tercet restore plan` needs --partial", name_records(lost))
-            }));
-        }
+        let holes = if copier.has_stored_holes { repository.holes(&point)? } else { Vec::new() };
         let is_whole = damage.is_empty();
         // A repair has looked at all of that.
         if is_due && !is_repair {
@@ -362,7 +360,7 @@ impl Writer {
         damage.dedup_by(|one, other| one.object == other.object);
         self.base = is_whole.then(|| point.clone());
         self.checked_us = if is_due { Some(view.time_us) } else { self.checked_us }.filter(|_| is_whole);
-        Ok(Round { point, key_id: key.id(), repaired: copier.repaired, damage, is_whole, warnings })
+        Ok(Round { point, key_id: key.id(), repaired: copier.repaired, damage, is_whole, holes, warnings })
     }
 }
 

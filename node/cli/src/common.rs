@@ -9,6 +9,7 @@ pub(crate) mod catch_up;
 pub(crate) mod checks;
 pub(crate) mod connect;
 pub(crate) mod counterparties;
+pub(crate) mod doubted;
 pub(crate) mod drills;
 pub mod exit;
 pub(crate) mod frozen;

@@ -14,10 +14,10 @@ pub mod access;
 pub mod approval;
 pub mod audit;
 pub mod conversion;
-pub mod floors;
 #[allow(missing_docs)]
 pub mod doubts;
 pub mod epoch;
+pub mod floors;
 pub mod ledger;
 pub mod level;
 #[allow(missing_docs)]

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_base::durable::{self, Access};
 use tercet_cli::exit::Failure;
-use tercet_cli::output::{Column, notice, print, printable, table};
+use tercet_cli::output::{Column, Notice, notice, notify, print, printable, table};
 
 use super::contexts::{Config, Context, Environment};
 
@@ -144,7 +144,7 @@ fn choose(config: &Config, name: Option<&str>) -> Result<(), Failure> {
     for variable in
         ["TERCET_CONTEXT", "TERCET_ENDPOINT"].iter().filter(|name| environment.get(name).is_some())
     {
-        notice(&format!("tercet: warning: {variable} is set, and goes before the current context"));
+        notify(Notice::Context, &format!("{variable} is set, and goes before the current context"));
     }
     print(&name.map_or_else(
         || "no context is current".to_owned(),
@@ -160,7 +160,7 @@ fn lock_folder(path: &Path) -> Result<File, Failure> {
     let opened = opened.map_err(|error| Failure::failed(format!("{}: {error}", folder.display())))?;
     // NFS locks no folder, and a home there must still work.
     if let Err(error) = opened.lock() {
-        notice(&format!("tercet: warning: {} cannot be locked: {error}", folder.display()));
+        notify(Notice::Context, &format!("{} cannot be locked: {error}", folder.display()));
     }
     Ok(opened)
 }

@@ -255,7 +255,8 @@ impl<'a> AmendmentView<'a> {
         let edition = production.then(|| reader.u8("amendment")).transpose()?;
         let more = (rules & MORE_RULES != 0).then(|| reader.u8("amendment")).transpose()?;
         if more.is_some_and(|more| more == 0 || !are_compatible(rules, more, count))
-            || production && (rules & PRODUCTION_RULES != PRODUCTION_RULES || edition != Some(PRODUCTION_EDITION))
+            || production
+                && (rules & PRODUCTION_RULES != PRODUCTION_RULES || edition != Some(PRODUCTION_EDITION))
             || hold_timeout_seconds > Some(MAX_HOLD_TIMEOUT_SECONDS)
             || !has_content
             || count > MAX_CURRENCIES

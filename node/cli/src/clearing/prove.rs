@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use tercet_clearing::Notice;
 use tercet_proto::v1;
 
 use crate::clearing::inclusion::Proof;
@@ -13,7 +14,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{day_of, progress, write_out};
 use crate::common::once;
-use crate::common::output::warn;
+use crate::common::output::notify;
 
 /// Arguments of `tercet prove`.
 #[derive(Debug, Args)]
@@ -58,10 +59,16 @@ pub(crate) async fn prove(args: ProveArgs) -> Result<(), Failure> {
         return Err(wrong(&format!("it is that of seq {}, not {}", proof.seq, stored.seq)));
     }
     if day.seal_seq == 0 {
-        warn(&format!("{} is not sealed, so a takeover may still change its day hash", record.date));
+        notify(
+            Notice::NotFinal,
+            &format!("{} is not sealed, so a takeover may still change its day hash", record.date),
+        );
     }
     if !proof.booked {
-        warn(&format!("seq {} is recorded as refused, and has moved no money", proof.seq));
+        notify(
+            Notice::RefusedEntry,
+            &format!("seq {} is recorded as refused, and has moved no money", proof.seq),
+        );
     }
     let text = if args.json { serde_json::to_string(&proof) } else { serde_json::to_string_pretty(&proof) };
     write_out(args.out.as_deref(), &text.map_err(|error| Failure::failed(error.to_string()))?)

@@ -1,6 +1,7 @@
 //! `tercet reconcile`: compares what a file says of an account with the journal's statement.
 //!
-//! Invariant: the exit code is 0 only if something was compared, and nothing differs. Whatever the file states is compared, or the verdict says that it was not.
+//! Invariant: the exit code is 0 only if something was compared, nothing differs, and nothing is unread that may be a payment of the account.
+//! Whatever the file states is compared, or the verdict says that it was not.
 
 mod camt;
 mod columns;
@@ -24,6 +25,8 @@ mod unchecked;
 use std::path::PathBuf;
 
 use clap::Args;
+use tercet_clearing::Notice;
+use tercet_clearing::overrides::Doubt;
 use tercet_iso20022::message::Direction;
 use tercet_iso20022::read::load;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
@@ -37,13 +40,16 @@ use self::item::Kind;
 use self::item::{Claim, Item, References, Source, shifted};
 use self::names::Names;
 use self::source::Parsed;
+use self::unchecked::Reason;
 use crate::clearing::table_args::TableArgs;
-use crate::common::books::{digits_of_typed, minor_units};
+use crate::common::anyway::AnywayArgs;
+use crate::common::books::{digits_of_typed, minor_units, never_posted};
 use crate::common::connect::EndpointArgs;
+use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{check_period, progress, warn_of_unread_holds};
+use crate::common::frozen::{check_period, progress, unread_holds};
 use crate::common::once::parse_date;
-use crate::common::output::{counted, even_unread, print, printable, warn, warn_if_odd};
+use crate::common::output::{counted, even_unread, notify, print, printable, warn_if_odd};
 use tercet_clearing::house::house_name;
 use tercet_clearing::records::Tie;
 
@@ -61,7 +67,8 @@ Entries are matched by direction and UETR, then TxId, then end-to-end id other t
 side, what is there twice, and differences in amount, date, counterparty, totals or balance. What it cannot compare, it names. A CSV or
 xlsx file has the columns of `tercet import`, those of `tercet statement --csv`, or a date with a debit and a credit.
 
-The exit code is 0 if all agrees, 5 if something differs or nothing could be compared, and 2 if the file cannot be read. A bank without
+The exit code is 0 if all agrees, 5 if something differs or nothing could be compared, and 2 if the file cannot be read. It is 6 if the rest
+agrees, but a part that was not compared may hold payments of the account, such as another sheet or a missing page. A bank without
 payments agrees with a list of payments whose rows are all between other banks of the journal.")]
 pub(crate) struct ReconcileArgs {
     #[command(flatten)]
@@ -95,6 +102,8 @@ pub(crate) struct ReconcileArgs {
     json: bool,
     #[command(flatten)]
     table: TableArgs,
+    #[command(flatten)]
+    anyway: AnywayArgs,
 }
 
 fn parse_code(text: &str) -> Result<[u8; 3], &'static str> {
@@ -108,6 +117,7 @@ fn parse_code(text: &str) -> Result<[u8; 3], &'static str> {
 /// They differ; the file cannot be read; what the cluster refused, or why it cannot be reached.
 pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     check_period(args.from.as_deref(), args.to.as_deref())?;
+    let overrides = args.anyway.given()?;
     warn_if_odd(&args.account);
     let in_file = |failure: Failure| failure.while_doing(printable(&args.file.to_string_lossy()));
     let bytes = load(&args.file).map_err(|error| in_file(Failure::input(error.to_string())))?;
@@ -122,7 +132,7 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     }
     let names = names(&client, &journal, &args).await?;
     let mut source = parsed.source(&names, &currencies).map_err(in_file)?;
-    source.warnings.iter().for_each(|warning| warn(warning));
+    source.warnings.iter().for_each(|warning| notify(Notice::DetailNotCompared, warning));
     narrow(&mut source, &args);
 
     let today = BusinessDate::parse(&journal.business_date);
@@ -130,8 +140,8 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     let fetch = Fetch { client: &client, args: &args, currencies: &currencies, today, compared };
     let dates = source.items.iter().filter(|item| !item.is_outside).filter_map(|item| item.date);
     let (mut books, period) = fetch.books(source.period(dates)).await?;
-    // A misspelt account, or a list of another year, has nothing in common with the journal either.
-    source.is_about_other_banks &= !names.is_unknown && !period.dates.is_empty();
+    // A list of another year has nothing in common with the journal either.
+    source.is_about_other_banks &= !period.dates.is_empty();
     books.names = names;
     parties::complete(&client, &args.journal, &source.items, &mut books.items).await?;
     resolve_banks(&mut source, &mut books);
@@ -145,16 +155,26 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
         result = compare(&source, &books);
     }
 
-    warn_of_rest(&result, &period);
+    let mut doubts = tell_of_rest(&result, &period, args.partial);
+    doubts.extend(unread_holds(books.items.iter().filter_map(|item| item.posting.as_deref())));
     let write = if args.json { report::json } else { report::text };
     even_unread(print(&write(&result, &args.account, &period)))?;
+    let unread =
+        if doubts.is_empty() { String::new() } else { format!("; not compared: {}", doubts.join("; ")) };
     match result.count() {
         0 if result.is_vacuous() => {
             let why = "nothing was compared, because it has no entry or balance for this; to check that some dates have no entries, name them with --from and --to, without --partial";
-            Err(in_file(Failure::new(Exit::Verification, why)))
+            Err(in_file(Failure::new(Exit::Verification, format!("{why}{unread}"))))
         }
-        0 => Ok(()),
-        count => Err(in_file(Failure::new(Exit::Verification, counted(count, "difference", "differences")))),
+        0 if doubts.is_empty() => Ok(()),
+        0 => {
+            let why = format!("it agrees only in part{unread}");
+            stop_unless(&overrides, Doubt::NotCompared, Exit::InPart, &why).map_err(in_file)
+        }
+        count => Err(in_file(Failure::new(
+            Exit::Verification,
+            counted(count, "difference", "differences") + &unread,
+        ))),
     }
 }
 
@@ -174,8 +194,7 @@ async fn names(client: &Client, journal: &v1::Journal, args: &ReconcileArgs) -> 
     if own.is_none() && journal.accounts() == v1::AccountsRule::Declared {
         client.account(&journal.name, &args.account).await?;
     } else if own.is_none() && client.balances(&journal.name, Some(&args.account)).await?.is_empty() {
-        warn(&format!("nothing was ever posted to an account {}", quote(&args.account)));
-        names.is_unknown = true;
+        return Err(never_posted(&args.account));
     }
     let own =
         own.filter(|rule| rule.role() == v1::account_rule::Role::Position && args.file_account.is_none());
@@ -273,7 +292,6 @@ impl Fetch<'_> {
             statement.lines.clear();
             statement.balances.iter_mut().for_each(|row| row.opening.clone_from(&row.closing));
         }
-        warn_of_unread_holds(&statement.lines);
         let period = statement.period;
         let answered = BusinessDate::parse(&period.from_date).zip(BusinessDate::parse(&period.to_date));
         let mut books = Books { period: dates.or(answered), ..Books::default() };
@@ -317,15 +335,24 @@ impl Fetch<'_> {
     }
 }
 
-/// Says what was not compared.
-fn warn_of_rest(result: &Comparison<'_>, period: &v1::Period) {
+/// Tells of the details that were not compared, and returns the parts that may hold payments.
+fn tell_of_rest(result: &Comparison<'_>, period: &v1::Period, is_partial: bool) -> Vec<String> {
+    let mut doubts = Vec::new();
     for subject in result.unchecked.subjects() {
-        warn(&format!("not compared: {}", subject.sentence()));
+        if subject.may_be_payments && !(is_partial && subject.reason == Reason::MissingPages) {
+            doubts.push(subject.sentence());
+        } else {
+            notify(Notice::DetailNotCompared, &format!("not compared: {}", subject.sentence()));
+        }
     }
     if !period.frozen {
         let (last, seq) = (printable(&period.to_date), period.as_of_seq);
-        warn(&format!(
-            "{last} is not frozen: the journal is compared as of seq {seq}, and later entries may add to it"
-        ));
+        notify(
+            Notice::NotFinal,
+            &format!(
+                "{last} is not frozen: the journal is compared as of seq {seq}, and later entries may add to it"
+            ),
+        );
     }
+    doubts
 }

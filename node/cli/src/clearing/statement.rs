@@ -15,6 +15,7 @@ pub(crate) mod files;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, ValueEnum};
+use tercet_clearing::Notice;
 use tercet_iso20022::write::camt::Account;
 use tercet_iso20022::write::camt053::{self, Balance};
 use tercet_iso20022::write::xml::Heading;
@@ -29,15 +30,15 @@ use tercet_proto::v1::posting::Side;
 
 use self::files::{Section, StatementCsv, clearing_house};
 use crate::common::books::digits_of;
-use crate::common::books::minor_units;
+use crate::common::books::{minor_units, never_posted};
 use crate::common::connect::EndpointArgs;
 use crate::common::counterparties::{self, banks_with_fees, is_missing};
-use crate::common::exit::Failure;
+use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{
-    check_period, describe_period, json_array, json_of, progress, warn_of_unread_holds, write_out,
+    check_period, describe_period, json_array, json_of, progress, unread_holds, write_out,
 };
 use crate::common::once::parse_date;
-use crate::common::output::{Column, printable, table, utc, warn, warn_if_odd};
+use crate::common::output::{Column, notify, printable, table, utc, warn_if_odd};
 use crate::money::format_amount;
 
 /// The forms of a statement.
@@ -59,7 +60,8 @@ Examples:
   tercet statement ICBKCNBJ --journal interbank --csv > today.csv
 
 Shows the opening balance, each booked posting with its running balance, and the closing balance, for each currency. A balance is
-credits - debits. Postings count on the business date in which they are booked. A warning says when dates are not frozen yet.")]
+credits - debits. Postings count on the business date in which they are booked. A warning says when dates are not frozen yet.
+Exit code 3: the journal has no such account. Exit code 6: the statement is written, but lacks the references of offloaded holds.")]
 pub(crate) struct StatementArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -139,13 +141,15 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
         statement.balances = zero_balances(&client, &journal, &request).await?;
     }
     let has_added_counterparties = add_counterparties(&client, &journal.name, &mut statement.lines).await?;
-    warn_of_unread_holds(&statement.lines);
     let period = &statement.period;
     if !period.frozen {
         let (last, seq) = (printable(&period.to_date), period.as_of_seq);
-        warn(&format!(
-            "{last} is not frozen: this is the statement as of seq {seq}, and later entries may add to it"
-        ));
+        notify(
+            Notice::NotFinal,
+            &format!(
+                "{last} is not frozen: this is the statement as of seq {seq}, and later entries may add to it"
+            ),
+        );
     }
     let sections: Result<Vec<_>, _> =
         statement.balances.iter().map(|row| section(row, period, &journal)).collect();
@@ -183,7 +187,8 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
             text_of(camt(&statement, &sections, &heading))?
         }
     };
-    write_out(args.out.as_deref(), &text)
+    write_out(args.out.as_deref(), &text)?;
+    unread_holds(&statement.lines).map_or(Ok(()), |why| Err(Failure::new(Exit::InPart, why)))
 }
 
 /// Names the payer or payee of the lines whose entries have a fee. Returns whether any line has changed.
@@ -237,7 +242,7 @@ async fn zero_balances(
         Ok(declared) => declared.rule.unwrap_or_default(),
         Err(error) if error.refusal().is_some() && journal.accounts() != v1::AccountsRule::Declared => {
             if client.balances(&journal.name, Some(account)).await?.is_empty() {
-                warn(&format!("nothing was ever posted to an account {}", quote(account)));
+                return Err(never_posted(account));
             }
             v1::AccountRule::default()
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_clearing::overrides::Doubt;
 use tercet_proto::canonical::{DayRow, Hash, merkle, sha256};
 use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
@@ -18,10 +19,12 @@ use tercet_proto::v1::{self, Consistency};
 use tercet_proto::views::group_of;
 
 use self::last::{Last, replica_of};
+use crate::common::anyway::AnywayArgs;
 use crate::common::connect::{EndpointArgs, present_epoch};
+use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{day_of, parse_hash, progress};
-use crate::common::output::{hex, print, printable, warn};
+use crate::common::output::{hex, print, printable};
 use crate::common::replicas::chain::Recomputed;
 use crate::common::replicas::{Finding, Scope, entry_at, is_damage, to_value, verify_each};
 pub use crate::common::replicas::{Verdict, conclude, describe, verify_all};
@@ -41,7 +44,8 @@ that seq is dense; compares the chain hash at the head; recomputes all balances.
 a replica could not be read through to the head (unless it may be unreachable).
 
 With --resume or --from-day, earlier entries are not read, and each replica's line says which ones were. Exit code 3 when the
-journal does not continue the file's result, or the date has another hash: a takeover or a restore has changed the history.")]
+journal does not continue the file's result, or the date has another hash: a takeover or a restore has changed the history.
+Exit code 6 when the nodes know of lost records, which may lie in the part that was not read.")]
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -63,6 +67,8 @@ pub(crate) struct VerifyArgs {
     /// Does not fail for replicas that cannot be reached
     #[arg(long)]
     allow_unreachable: bool,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Prints one JSON object a replica
     #[arg(long)]
     json: bool,
@@ -107,13 +113,13 @@ fn wrong(why: impl std::fmt::Display) -> Failure {
 }
 
 /// What is not read again may have been lost since it was verified.
-fn warn_of_holes(views: &[NodeView], group: u32) {
+fn ensure_no_holes(args: &VerifyArgs, views: &[NodeView], group: u32) -> Result<(), Failure> {
     let mut archives = views.iter().filter_map(|view| group_of(view, group)?.archive.as_ref());
-    if archives.any(|archive| archive.holes > 0) {
-        warn(
-            "the nodes know of lost records in this journal's group, which this run may not read: verify without --from-day",
-        );
+    if !archives.any(|archive| archive.holes > 0) {
+        return Ok(());
     }
+    let why = "the nodes know of lost records in this journal's group, which this run may not have read: verify without --from-day and --resume";
+    stop_unless(&args.anyway.given()?, Doubt::LostRecords, Exit::InPart, why)
 }
 
 async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), Failure> {
@@ -165,6 +171,7 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
         }
     };
     let verdicts = verify_each(client, &views, &head, args.wait(), scope_of).await;
+    let is_resumed = basis.is_some();
     report(args, basis, &verdicts)?;
     let is_verified = |name: &str| {
         verdicts
@@ -179,7 +186,8 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
     let recomputed = whole.at_head.and_then(|at_head| at_head.get().cloned());
     let recomputed = recomputed.ok_or_else(|| Failure::failed("no replica was read through to the head"))?;
     let (journal, journal_hash) = (args.journal.clone(), hex(&sha256(&head.creation_record)));
-    Last { cluster_id, journal, journal_hash, replicas, recomputed }.write(path)
+    Last { cluster_id, journal, journal_hash, replicas, recomputed }.write(path)?;
+    if is_resumed { ensure_no_holes(args, &views, head.group) } else { Ok(()) }
 }
 
 async fn from_day(args: &VerifyArgs, client: &Client, date: &str) -> Result<(), Failure> {
@@ -212,7 +220,6 @@ async fn from_day(args: &VerifyArgs, client: &Client, date: &str) -> Result<(), 
         .ok_or_else(|| wrong(format!("the journal or the balances of {date} are not those of its record")))?;
     let cutoff = entry_at(client, &args.journal, record.cutoff_seq, Consistency::Linearizable).await?;
     let start = Recomputed::from_day(&head, (&record, &rows), &cutoff).map_err(wrong)?;
-    warn_of_holes(&views, head.group);
     let passes = Some((record.frozen_seq, record.chain_after));
     let scope = Scope { start: Some(Arc::new(start)), passes, at_head: None };
     let verdicts = verify_each(client, &views, &head, args.wait(), |_| scope.clone()).await;
@@ -222,7 +229,8 @@ async fn from_day(args: &VerifyArgs, client: &Client, date: &str) -> Result<(), 
         "going on from the sealed date {date}: day hash {day_hash}, {whose}. Balances are compared, but not their debits and credits"
     );
     let basis = json!({ "date": date.to_string(), "day_hash": day_hash, "day_hash_given": is_given });
-    report(args, Some((words, basis)), &verdicts)
+    report(args, Some((words, basis)), &verdicts)?;
+    ensure_no_holes(args, &views, head.group)
 }
 
 fn root_of(rows: &[DayRow]) -> Hash {

@@ -115,6 +115,8 @@ pub(crate) fn evacuated(views: &[NodeView]) -> Option<String> {
     Some(preference(views).avoided).filter(|zone| has_voter(views, zone))
 }
 
+/// The effect that stops the payments of a journal of the default class.
+pub(crate) const GEO_REFUSED: &str = "class geo is refused";
 const GEO_DEGRADED: &str = "class geo is degraded to city, and refused once its budget is spent";
 
 /// The members in a zone.
@@ -135,7 +137,7 @@ pub(crate) fn geo_without(group: &Group, lost: &BTreeSet<u64>) -> Option<&'stati
         Service::Accepted | Service::Alone => None,
         Service::AsCity => Some(GEO_DEGRADED),
         Service::Delayed => Some("class geo waits for a voter that has not caught up"),
-        _ => Some("class geo is refused"),
+        _ => Some(GEO_REFUSED),
     }
 }
 

@@ -17,7 +17,7 @@ use tercet_proto::v1;
 use tercet_replica::data_dir::unhex;
 
 use crate::common::exit::Failure;
-use crate::common::output::{hex, notice, print, printable, warn};
+use crate::common::output::{hex, notice, print, printable};
 
 /// The least time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -42,14 +42,12 @@ pub(crate) fn progress(is_json: bool) -> impl Fn(&Refusal) + Sync {
     }
 }
 
-/// Warns if POSTs of a statement lack the references of their holds.
-pub(crate) fn warn_of_unread_holds(lines: &[v1::StatementLine]) {
-    if let Some(first) = lines.iter().find(|line| line.hold_unread) {
-        warn(&format!(
-            "from seq {} on, POSTs may lack the references of their holds, which are offloaded and cannot be read; the amounts are complete. See `tercet archive show`, and try again when a store is back",
-            first.seq
-        ));
-    }
+/// Says which POSTs of a statement lack the references of their holds. None: none does.
+pub(crate) fn unread_holds<'a>(lines: impl IntoIterator<Item = &'a v1::StatementLine>) -> Option<String> {
+    lines.into_iter().find(|line| line.hold_unread).map(|first| format!(
+        "from seq {} on, POSTs may lack the references of their holds, which are offloaded and cannot be read; the amounts are complete. See `tercet archive show`, and try again when a store is back",
+        first.seq
+    ))
 }
 
 /// How much of a date the node has read.

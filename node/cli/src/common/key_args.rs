@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
+use tercet_clearing::Notice;
 use tercet_storage::cipher::{KeyError, KeySource, WrappingKeys};
 
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::warn;
+use crate::common::output::notify;
 
 /// Whether a key command of this process has given no key.
 static COMMAND_HAS_FAILED: AtomicBool = AtomicBool::new(false);
@@ -61,7 +62,7 @@ impl KeyArgs {
             COMMAND_HAS_FAILED.store(true, Ordering::Relaxed);
         }
         if !keys.available().is_empty() {
-            keys.failures().iter().for_each(|failure| warn(&failure.to_string()));
+            keys.failures().iter().for_each(|failure| notify(Notice::SpareKey, &failure.to_string()));
         }
         keys
     }

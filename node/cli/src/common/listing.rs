@@ -3,11 +3,12 @@
 //! Invariant: a listing that is not known to show one moment says so, on standard error and in its data.
 
 use prost::Message;
+use tercet_clearing::Notice;
 use tercet_proto::client::Listing;
 use tercet_proto::json::to_json;
 
 use crate::common::exit::Failure;
-use crate::common::output::{print, warn};
+use crate::common::output::{notify, print};
 
 /// Prints a row a line. `message_name` is their type. Rows of different moments get the field `asOfSeq`.
 ///
@@ -41,7 +42,7 @@ pub(crate) fn print_table<T>(listing: &Listing<T>, table: &str) -> Result<(), Fa
 fn warn_of_moments<T>(listing: &Listing<T>) {
     if !listing.is_one_moment() {
         let advice = "so totals need not add up; list fewer rows, or repeat it while nothing is appended";
-        warn(&format!("{}, {advice}", moments(listing)));
+        notify(Notice::SeveralMoments, &format!("{}, {advice}", moments(listing)));
     }
 }
 

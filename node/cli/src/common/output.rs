@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use comfy_table::{Cell, CellAlignment, Table, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
-use tercet_clearing::Notice;
 use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 
 use crate::common::exit::{Exit, Failure};
+pub use tercet_clearing::Notice;
 pub use tercet_clearing::text::{counted, printable, utc};
 pub use tercet_replica::data_dir::hex;
 

@@ -7,10 +7,11 @@ use std::io::IsTerminal as _;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use tercet_clearing::Notice;
 use tercet_clearing::closed_local_port;
 use tercet_proto::client::Client;
 
-use crate::common::output::{printable, reports_as_json, warn};
+use crate::common::output::{notify, printable, reports_as_json};
 
 /// The first node of `tercet dev`.
 pub(super) const DEFAULT_ENDPOINT: &str = "127.0.0.1:7201";
@@ -66,7 +67,7 @@ fn tell_of_retry(failing: Duration, left: Duration, why: &str) {
     let retry = Retry { failing, left, why };
     if let Some(message) = retry.message(reader, told.map(|at| at.elapsed())) {
         *told = Some(Instant::now());
-        warn(&printable(&message));
+        notify(Notice::Retrying, &printable(&message));
     }
 }
 

@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
+use tercet_clearing::overrides::Doubt;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 
+use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
+use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{counted, hex, print, utc, warn};
+use crate::common::output::{counted, hex, print, utc};
 use crate::common::replicas::chain::{Recomputed, name_gaps};
 use crate::common::replicas::{Finding, Reader};
 use crate::recovery::premises::{self, PREMISES};
@@ -56,11 +59,13 @@ Examples:
   tercet certificate verify position.json --endpoint c1:7201
 
 Reads every entry that the certificate covers from the node at the endpoint, and recomputes the chains. Exit code 5 when anything differs.
-Entries that are lost on every node are named in a warning. The chain then goes on from the hash that the node states behind them.")]
+Exit code 6 names the entries that are lost on every node. The chain then goes on from the hash that the node states behind them.")]
 pub(crate) struct VerifyArgs {
     /// A certificate as `tercet certificate show --json` prints it
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
@@ -336,6 +341,7 @@ async fn verify(args: VerifyArgs) -> Result<(), Failure> {
         return Err(wrong(format!("this node knows epoch {} by another takeover record", kept.epoch)));
     }
     let indexed = Certificate::new(&certified)?.journals;
+    let mut unread = Vec::new();
     for journal in &kept.journals {
         let found = client.get_journal(&journal.journal, Consistency::Local).await?;
         let mut recomputed = Recomputed::from_creation(&found).map_err(|fault| wrong(fault.to_string()))?;
@@ -367,15 +373,20 @@ async fn verify(args: VerifyArgs) -> Result<(), Failure> {
             format!("journal {}: {entries} as certified, chain hash {chain_hash}", journal.journal);
         if !recomputed.gaps().is_empty() {
             let lost = name_gaps(recomputed.gaps());
-            warn(&format!(
-                "journal {}: {lost} lost on every node, in a hole of the log. The certified hash proves only the entries after the last hole",
+            unread.push(format!(
+                "journal {}: {lost} lost on every node, in a hole of the log",
                 journal.journal
             ));
             line += &format!("; {lost} lost and NOT READ");
         }
         print(&line)?;
     }
-    Ok(())
+    if unread.is_empty() {
+        return Ok(());
+    }
+    let why =
+        format!("{}. The certified hash proves only the entries after the last hole", unread.join("; "));
+    stop_unless(&args.anyway.given()?, Doubt::LostRecords, Exit::InPart, &why)
 }
 
 #[cfg(test)]

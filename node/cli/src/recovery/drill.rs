@@ -84,8 +84,9 @@ Examples:
 
 Writes report.json and report.html, and a digest that covers both into the journal _drills. Ctrl-C ends the drill and its faults.
 In an external step, the drill says what to switch off, and watches: only people can end that fault.
-A target that the drill could not have missed, as when no failover took place, is reported as not tested; the exit code stays 0.
-Exit code 3: a check has failed, and nothing was done. Exit code 5: the drill was aborted or has failed.")]
+A target that the drill could not have missed, as when no failover took place, is reported as not tested.
+Exit code 3: a check has failed, and nothing was done. Exit code 5: the drill was aborted or has failed. Exit code 6: it has passed, but
+a target was not tested, or a history is not salvaged.")]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -121,7 +122,7 @@ Examples:
   tercet drill verify reports/2026-12/report.json
 
 Also checks the report.html beside it. After a takeover, it says whether salvage is done now; that does not change the exit code.
-Exit code 5: the report or its page is not the one that the drill has written.")]
+Exit code 5: the report or its page is not the one that the drill has written. Exit code 6: the page is too old to be checked.")]
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -206,10 +207,15 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     print(&format!("{}: the page for an auditor", out.join("report.html").display()))?;
     print(&format!("{}: {recorded}", out.join("report.json").display()))?;
     ensure_fit(&drill, &checks)?;
-    if report.passed() {
+    if !report.passed() {
+        return Err(Failure::new(Exit::Verification, format!("drill {}: {}", drill.name, report.verdict)));
+    }
+    // The verdict of a drill that has only observed claims nothing, and is never qualified.
+    let qualified = report.qualified_verdict();
+    if qualified == report.verdict {
         return Ok(());
     }
-    Err(Failure::new(Exit::Verification, format!("drill {}: {}", drill.name, report.verdict)))
+    Err(Failure::new(Exit::InPart, format!("drill {}: {qualified}", drill.name)))
 }
 
 /// None: the cluster has no access table.

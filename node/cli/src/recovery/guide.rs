@@ -18,6 +18,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tercet_clearing::Notice;
 use tercet_ledger::access::{Counts, Table};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
@@ -31,7 +32,7 @@ use crate::common::approvals::{ApprovalArgs, call};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
-use crate::common::output::{even_unread, print, printable, warn};
+use crate::common::output::{even_unread, notify, print, printable};
 use crate::common::store_args::blocking;
 use crate::common::views;
 use crate::recovery::abandoned::{findings, login_name, parse_reason};
@@ -151,7 +152,9 @@ async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
             let url = args.from.first().cloned();
             let clusters =
                 blocking(move || url.map_or(Ok(Vec::new()), |url| service::backed_up_clusters(&url))).await;
-            let clusters = clusters.inspect_err(|failure| warn(&failure.message)).unwrap_or_default();
+            let clusters = clusters
+                .inspect_err(|failure| notify(Notice::OutOfScope, &failure.message))
+                .unwrap_or_default();
             return Ok(Situation::without_leader(service::no_answer(
                 &error.to_string(),
                 sources.backup_flags(),
@@ -183,11 +186,15 @@ async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
     shell.approvals = approvals(&client, certs.is_some()).await?;
     let all = abandoned::all(&client).await?;
     if leader.backup.is_none() && all.iter().any(|history| history.takeover().is_none()) {
-        warn("this cluster was restored, and its leader knows of no backup of it: start `tercet backup run`");
+        notify(
+            Notice::RecoveryDetail,
+            "this cluster was restored, and its leader knows of no backup of it: start `tercet backup run`",
+        );
     }
     let mut failback = service::failback(&views, leader, &shell);
     if failback.as_ref().is_some_and(|stage| stage.name == "failback") && is_as_far_as_safe(&client).await? {
-        warn(
+        notify(
+            Notice::RecoveryDetail,
             "some nodes stay learners, because with their votes the loss of one zone would stop the cluster: see `tercet failback --plan`",
         );
         failback = None;
@@ -275,9 +282,9 @@ async fn write_off(args: WriteOffArgs) -> Result<(), Failure> {
     let mut history = found.ok_or_else(unknown)?;
     if history.stored.state() == State::Open {
         let report = history.stored.salvage.clone().unwrap_or_default();
-        findings(&report).for_each(|finding| warn(&printable(&finding)));
+        findings(&report).for_each(|finding| notify(Notice::WriteOff, &printable(&finding)));
         if report.sources.is_empty() {
-            warn("no source of this history has been salvaged");
+            notify(Notice::WriteOff, "no source of this history has been salvaged");
         }
         let reason = args.approval.reason().unwrap_or_default().to_owned();
         // An approval covers the whole request, so it must not depend on a login.

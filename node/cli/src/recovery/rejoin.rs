@@ -9,6 +9,7 @@ mod site;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tercet_clearing::Notice;
 use tercet_proto::v1::change_member_request::Change;
 
 use crate::common::approvals::ApprovalArgs;
@@ -16,7 +17,7 @@ use crate::common::catch_up;
 use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
 use crate::common::members::{calls, change_all, changes};
-use crate::common::output::{notice, print, warn};
+use crate::common::output::{notice, notify, print};
 use crate::recovery::ends::{is_whole, read_segments};
 use tercet_proto::client::Client;
 use tercet_recovery::abandoned;
@@ -34,7 +35,8 @@ Examples:
 Stop the node first, run this on its machine, and start the node again with `tercet serve --join`: it copies everything from the others. The old directory stays beside the
 new one (a1.epoch-1). Keep it until `tercet salvage` has listed what only the city had acknowledged.
 
-With --site it only writes one request for approval, on any machine. Pass that file and its signature to the rejoin of each node of the site.")]
+With --site it only writes one request for approval, on any machine. Pass that file and its signature to the rejoin of each node of the site.
+Exit code 6: the node has rejoined, but its old directory could not be fenced.")]
 pub(crate) struct RejoinArgs {
     /// The node's data directory
     #[arg(long, value_name = "DIR", required_unless_present = "site")]
@@ -112,10 +114,11 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
     };
     // If all was done before, only the directory is left.
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
-    fence_and_record(&unapproved, data_dir, &mut old).await?;
+    let unfenced = fence_and_record(&unapproved, data_dir, &mut old).await?;
     if !identity::key::is_plain(data_dir) {
-        notice(
-            "tercet: the old directory is encrypted; the new one is only if the node is started with a key",
+        notify(
+            Notice::Unencrypted,
+            "the old directory is encrypted; the new one is only if the node is started with a key",
         );
     }
     let kept = identity::set_aside(data_dir, own.epoch.number)?;
@@ -133,29 +136,30 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
         catch_up::wait(&client, node, false).await?;
         print(&format!("{node} has caught up"))?;
     }
-    Ok(())
+    unfenced.filter(|_| kept.exists()).map_or(Ok(()), |why| Err(Failure::new(Exit::InPart, why)))
 }
 
-/// Fences the old directory, so that it can never resume its epoch, and tells the cluster where its logs end.
-async fn fence_and_record(client: &Client, dir: &Path, old: &mut Resting) -> Result<(), Failure> {
+/// Fences the old directory, so that it can never resume its epoch, and tells the cluster where its logs end. Returns why it is not fenced.
+async fn fence_and_record(client: &Client, dir: &Path, old: &mut Resting) -> Result<Option<String>, Failure> {
     let log = read_segments(dir, old).unwrap_or_else(|error| {
-        warn(&format!("the old log cannot be read, so its end is not recorded: {error}"));
+        notify(
+            Notice::OldDirectory,
+            &format!("the old log cannot be read, so its end is not recorded: {error}"),
+        );
         None
     });
     let whole = log.as_ref().filter(|log| is_whole(dir, old, log));
     let all = abandoned::all(client).await?;
-    let Some(takeover) = all.last().and_then(|newest| newest.takeover()) else { return Ok(()) };
+    let Some(takeover) = all.last().and_then(|newest| newest.takeover()) else { return Ok(None) };
     // A full or failing disk must not keep the node from rejoining.
-    if let Err(error) = old.fence(dir, takeover, whole.map_or(0, |log| log.log.report().durable_mark)) {
-        warn(&format!("never start the old directory again, because it could not be fenced: {error}"));
-    }
+    let unfenced = old.fence(dir, takeover, whole.map_or(0, |log| log.log.report().durable_mark)).err();
     let epoch = old.epoch.epoch;
     if let Some((log, owner)) = log.as_ref().zip(abandoned::owner_of(&all, &old.cluster_id, epoch)) {
         let is_final = whole.is_some() && old.epoch.standing == Standing::Fenced;
         abandoned::record_end(client, &all[owner], of_old_log(log, takeover.cluster_id, epoch), is_final)
             .await?;
     }
-    Ok(())
+    Ok(unfenced.map(|error| format!("the node has rejoined, but never start the old directory again, because it could not be fenced: {error}")))
 }
 
 /// Why old directories may still be needed. None: every history that the cluster tracks is salvaged or written off.
@@ -175,9 +179,12 @@ async fn need_of_salvage(endpoint: &EndpointArgs) -> Option<String> {
 async fn dispose(kept: &Path, discard: bool, args: &RejoinArgs) -> Result<(), Failure> {
     let need = if discard && !args.unsalvaged { need_of_salvage(&args.endpoint).await } else { None };
     if let Some(why) = &need {
-        warn(&format!(
-            "--discard: nothing is deleted, because {why}. Delete the old directory when `tercet recovery status` says that the history is closed"
-        ));
+        notify(
+            Notice::OldDirectory,
+            &format!(
+                "--discard: nothing is deleted, because {why}. Delete the old directory when `tercet recovery status` says that the history is closed"
+            ),
+        );
     }
     if !discard || need.is_some() {
         notice(&format!("tercet: the old directory is kept in {}", kept.display()));

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tercet_clearing::Notice;
 use tercet_health::Safety;
 use tercet_proto::client::Client;
 use tercet_proto::tls::Who;
@@ -14,7 +15,7 @@ use crate::common::approvals::{ApprovalArgs, call};
 use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::{notice, print, warn};
+use crate::common::output::{notice, notify, print};
 use crate::common::views::{NodeView, ask_all};
 use tercet_ledger::access::unmatched::{self, Unmatched};
 use tercet_ledger::access::{Table, forcing_line};
@@ -119,7 +120,7 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
                 if args.force { format!("{}\n{}", toml.trim_end(), forcing_line(follows)) } else { toml };
             let request = v1::SetAccessRequest { toml, follows };
             for cost in cost_of_denials(&client, &table).await {
-                warn(&format!("without the denied nodes, {cost}"));
+                notify(Notice::DeniedNodes, &format!("without the denied nodes, {cost}"));
             }
             let calls = vec![call("SetAccess", &request)?];
             let Some(client) = args.approval.client(&args.endpoint, client, calls).await? else {
@@ -134,7 +135,7 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
                 },
             };
             for warning in now.warnings.iter().filter(|warning| !warned.contains(*warning)) {
-                warn(warning);
+                notify(Notice::UnmatchedName, warning);
             }
             print(&format!("the access table is version {} now", now.version))
         }
@@ -147,7 +148,7 @@ fn warn_of_holders(toml: &str, table: &Table, in_force: &v1::AccessTable) -> BTr
     let warnings: BTreeSet<String> =
         unmatched::find(toml, table, &old, None).iter().map(Unmatched::warning).collect();
     for warning in &warnings {
-        warn(warning);
+        notify(Notice::UnmatchedName, warning);
     }
     warnings
 }

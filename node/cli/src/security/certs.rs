@@ -14,13 +14,14 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use tercet_clearing::Notice;
 use tercet_proto::tls::issue::{Authorities, Request, Signed, Written, files, write_client, write_node};
 use tercet_proto::tls::{KEY, Name, Who};
 use tercet_proto::topology::Topology;
 
 use self::inventory::{CheckArgs, ReloadArgs, ShowArgs};
 use crate::common::exit::Failure;
-use crate::common::output::notice;
+use crate::common::output::{notice, notify};
 
 /// `tercet certs VERB`.
 #[derive(Debug, Subcommand)]
@@ -259,10 +260,10 @@ fn sign(args: &SignArgs) -> Result<(), Failure> {
     let at = if hosts.is_empty() { String::new() } else { format!(" at {}", hosts.join(", ")) };
     notice(&format!("signed for {name}{at}, valid until {until}"));
     if hosts.is_empty() && matches!(name.who, Who::Node(_)) {
-        notice("warning: it names no host, so clients that check the node's address refuse it");
+        notify(Notice::Unreachable, "it names no host, so clients that check the node's address refuse it");
     }
     if let Some(flaw) = flaw {
-        notice(&format!("warning: {flaw}"));
+        notify(Notice::Unreachable, &flaw.to_string());
     }
     crate::common::output::print(pem.trim_end())
 }

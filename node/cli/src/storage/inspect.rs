@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_clearing::Notice;
 use tercet_storage::cipher::{Key, KeyError};
 use tercet_storage::disk::{BLOCK_BYTES, Disk, DiskError, open_read_only};
 use tercet_storage::format::{BatchHeader, HEADER_BYTES, Kind};
@@ -18,7 +19,7 @@ use tercet_storage::{Finding, GroupId, GroupState, LogError, LogPoint};
 use crate::common::exit::Failure;
 use crate::common::key_args::KeyArgs;
 use crate::common::meaning::{meaning, vote_meaning};
-use crate::common::output::{Column, Lines, printable, table, warn};
+use crate::common::output::{Column, Lines, notify, printable, table};
 use tercet_replica::identity::format::{self, FormatError};
 use tercet_replica::identity::key::{self, Locked};
 use tercet_replica::raft::codec::decode_vote;
@@ -91,7 +92,7 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<(), Failure> {
             let needs_key = matches!(error.locked(), Some(Locked::Key(KeyError::Missing)));
             let why =
                 "it is encrypted: without --key-file or --key-command, entries and archive are not read";
-            warn(&if needs_key { why.to_owned() } else { error.to_string() });
+            notify(Notice::OutOfScope, &if needs_key { why.to_owned() } else { error.to_string() });
             (None, true)
         }
         key => (key?, false),

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tercet_clearing::Notice;
 use tercet_migrate::{JournalReport, MigrateError, Outcome, RECEIPTS_FILE, Report};
 
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{Column, counted, notice, print, printable, progress_bar, table};
+use crate::common::output::{Column, counted, notify, print, printable, progress_bar, table};
 use crate::money::format_count;
 
 /// Arguments of `tercet migrate`.
@@ -49,7 +50,7 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Result<(), Failure> {
         Outcome::Migrated(report) => (report, false),
         Outcome::AlreadyMigrated(report) => (report, true),
     };
-    warnings(&report).for_each(|warning| notice(&format!("tercet: {}", printable(&warning))));
+    warnings(&report).for_each(|warning| notify(Notice::MigrationSource, &printable(&warning)));
     if !args.json {
         return print(&describe(&report, is_repeated, &args.new));
     }

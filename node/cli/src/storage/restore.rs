@@ -37,6 +37,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_backup::{PointName, Repository, Store};
+use tercet_clearing::Notice;
+use tercet_clearing::overrides::Doubt;
 use tercet_proto::topology::Topology;
 use tercet_replica::identity::{Resting, key};
 use tercet_storage::cipher::WrappingKeys;
@@ -50,10 +52,12 @@ use self::rescue::{Rescue, Rescued};
 use self::sources::Sources;
 use self::successor::Successor;
 use self::target::{Target, Through, parse_through};
-use crate::common::exit::Failure;
+use crate::common::anyway::AnywayArgs;
+use crate::common::doubted::stop_unless;
+use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::moments::parse_time;
-use crate::common::output::{counted, print, printable, utc, warn};
+use crate::common::output::{counted, notify, print, printable, utc};
 use crate::common::store_args::blocking;
 use crate::storage::lineage::Lineage;
 use crate::storage::resume::Reading;
@@ -82,7 +86,8 @@ Examples:
   tercet restore plan --from s3://bank/ledger --key-file backup.key --topology new.toml --through interbank:4711 --access access.toml
 
 It reads the whole backup, replays what follows the newest checkpoint, asks no node, and writes only the plan's file. Each plan has a new cluster id: give every voter the same file, for
-`tercet restore run`. Exit code 5: an object is damaged or missing; the message names the newest point that is whole. Exit code 78: wrong key.")]
+`tercet restore run`. Exit code 5: an object is damaged or missing; the message names the newest point that is whole. Exit code 78: wrong key.
+Exit code 3: the store has a restored cluster that may hold later payments.")]
 pub(crate) struct PlanArgs {
     #[command(flatten)]
     store: Sources,
@@ -124,6 +129,8 @@ pub(crate) struct PlanArgs {
     /// Where the scratch index is made [default: the directory for temporary files]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Prints the plan as one JSON object, which serves as its file, too
     #[arg(long)]
     json: bool,
@@ -171,6 +178,8 @@ pub(crate) struct RunArgs {
     /// Where the index of an existing directory is copied for its check [default: the directory for temporary files]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
@@ -215,7 +224,9 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
     let target =
         gap_us.map_or(target, |gap_us| Target::Until(args.until.map_or(gap_us, |us| us.min(gap_us))));
     let superseded = Lineage::read(&store, &keys).warning(repository.cluster());
-    superseded.iter().for_each(|warning| warn(warning));
+    if let Some(why) = &superseded {
+        stop_unless(&args.anyway.given()?, Doubt::OtherHistory, Exit::Refused, why)?;
+    }
     let planned = point.map_err(Failure::from).and_then(|point| {
         Planner::new(store.url(), (&repository, &point), &successor, (scratch, reading)).plan(&target)
     });
@@ -234,7 +245,7 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
     };
     let bypassed: Vec<_> = repository.bypassed().into_iter().filter(unsaid).collect();
     notes.extend(bypassed.iter().map(|damage| format!("{damage}; its records were read elsewhere.")));
-    notes.iter().for_each(|note| warn(&printable(note)));
+    notes.iter().for_each(|note| notify(Notice::PlanDetail, &printable(note)));
     plan.notes.extend(notes);
     if let [_, _, ..] = &args.store.urls[..] {
         plan.notes.push(format!(
@@ -243,9 +254,12 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
         ));
     }
     plan.save(&args.out)?;
-    successor.topology.warnings().iter().for_each(|warning| warn(warning));
+    successor.topology.warnings().iter().for_each(|warning| notify(Notice::Unreachable, warning));
     if args.json {
-        plan.through.iter().filter_map(describe::overshoot).for_each(|warning| warn(&warning));
+        plan.through
+            .iter()
+            .filter_map(describe::overshoot)
+            .for_each(|warning| notify(Notice::PlanDetail, &warning));
         return print(&plan.to_value()?.to_string());
     }
     let voters: Vec<&str> = successor.topology.voters().map(|node| node.name.as_str()).collect();
@@ -328,7 +342,7 @@ fn build_anew(
         )));
     }
     let point = rescue::point_to_run(repository, plan)?;
-    warn_if_grown(repository, plan)?;
+    ensure_not_grown(args, repository, plan)?;
     place::tidy(dir)?;
     if place::has_node(dir) {
         return Ok(false);
@@ -339,29 +353,43 @@ fn build_anew(
     let old = if args.offload { OldUnits::Offloaded } else { OldUnits::Copied };
     build::build((repository, &point), plan, (&args.node, &place.building()), (&node_keys, old))?;
     if args.offload && plan.checkpoints.is_empty() {
-        warn("--offload: the plan begins with no checkpoint, so the node has all its units");
+        notify(
+            Notice::RestoreDetail,
+            "--offload: the plan begins with no checkpoint, so the node has all its units",
+        );
     } else if args.offload {
-        warn(&format!(
-            "the old units stay in {}: start the node with --offload for it, and keep the backup of cluster {} until the new cluster has its own there",
-            store.url(),
-            plan.backup.cluster_id
-        ));
+        notify(
+            Notice::RestoreDetail,
+            &format!(
+                "the old units stay in {}: start the node with --offload for it, and keep the backup of cluster {} until the new cluster has its own there",
+                store.url(),
+                plan.backup.cluster_id
+            ),
+        );
     }
     place.finish().map(|()| true)
 }
 
 /// A plan to the end is meant to lose nothing that the backup holds.
-fn warn_if_grown(repository: &Repository, plan: &Plan) -> Result<(), Failure> {
+fn ensure_not_grown(args: &RunArgs, repository: &Repository, plan: &Plan) -> Result<(), Failure> {
     let epoch = build::field::<PointName>(&plan.backup.point)?.epoch;
     let Some(newest) = repository.newest_good_point(epoch)?.0.filter(|_| plan.until.is_none()) else {
         return Ok(());
     };
     if newest.groups.iter().zip(&plan.groups).any(|(held, cut)| held.last.index > cut.last_index) {
-        warn(&format!(
-            "the backup has grown beyond the plan's point of {}, up to {}; only what the plan says is restored. Is the original still running?",
+        let why = format!(
+            "the backup has grown beyond the plan's point of {}, up to {}, and only what the plan says is restored",
             plan.backup.time,
             utc(newest.time_us())
-        ));
+        );
+        // Whoever has made the plan from an older point has chosen that.
+        if parse_time(&plan.made_at).is_ok_and(|made_us| newest.time_us() < made_us) {
+            notify(Notice::PlanDetail, &why);
+        } else {
+            let why =
+                format!("{why}. Is the original still running? Stop it, and make a new plan for all nodes");
+            stop_unless(&args.anyway.given()?, Doubt::PlanOutdated, Exit::Refused, &why)?;
+        }
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use clap::Args;
 use futures::TryStreamExt;
 use serde_json::json;
 use tercet_base::durable::{Access, create};
+use tercet_clearing::Notice;
 use tercet_clearing::holds::HoldCache;
 use tercet_ledger::records::PACK_WITH_HOLDS;
 use tercet_proto::canonical::{DayRecord, DayRow, Hash};
@@ -31,7 +32,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{day_of, progress};
 use crate::common::once::parse_date;
-use crate::common::output::{counted, hex, print, printable, progress_bar, warn};
+use crate::common::output::{counted, hex, notify, print, printable, progress_bar};
 
 /// Arguments of `tercet pack make`.
 #[derive(Debug, Args)]
@@ -41,8 +42,9 @@ Examples:
   tercet pack make 2026-01-05 --journal interbank --out pack/ --sign certs/house
   tercet pack make 2026-01-05 --journal interbank --out from-c1/ --local --endpoint 127.0.0.1:7205
 
-The date must be sealed. Every node gives the same bytes. The pack appears whole or not at all, and replaces an earlier pack in that folder; a
-folder with other files is refused. Give each bank only its own folder below banks/: the rest shows everybody's payments.
+The date must be sealed. Every node gives the same bytes. The pack appears whole or not at all, and replaces the pack of another date in that folder; a
+folder with other files, or with the same date of another history, is refused.
+Give each bank only its own folder below banks/: the rest shows everybody's payments.
 Signatures go into DIR.signed, where each bank has a folder that it can verify alone.")]
 pub(crate) struct MakeArgs {
     #[command(flatten)]
@@ -103,10 +105,10 @@ pub(super) fn complete(dir: &Path) -> Result<usize, PackError> {
     let folders = folders(&day);
     derive(dir, &day, &folders, Mode::Write)?;
     for folder in folders.iter().filter(|folder| !folder.has_camt) {
-        warn(&format!(
-            "{} has only the CSV: an amount has more than the 18 digits of a camt.053",
-            folder.path
-        ));
+        notify(
+            Notice::OnlyCsv,
+            &format!("{} has only the CSV: an amount has more than the 18 digits of a camt.053", folder.path),
+        );
     }
     Ok(folders.len())
 }
@@ -123,10 +125,20 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let staging = Staging::new(&args.out)?;
     let (dir, record) = (staging.dir(), &head.record);
     let earlier = read_record(&args.out).ok().filter(|earlier| earlier != record);
-    if earlier.as_ref().is_some_and(|earlier| earlier.journal_hash != record.journal_hash) {
-        let why =
-            format!("--out {}: it has the pack of another journal; name another folder", args.out.display());
-        return Err(Failure::input(why));
+    let beside = beside(&args.out, signed::ENDING)?;
+    let in_the_way = earlier.as_ref().and_then(|earlier| {
+        if earlier.journal_hash != record.journal_hash {
+            Some("it has the pack of another journal".to_owned())
+        } else if earlier.date == record.date {
+            let hash = hex(&earlier.hash());
+            Some(format!("it has a pack of the same date with the day hash {hash}, so of another history, which this cluster cannot make again"))
+        } else {
+            let is_left = signer.is_none() && beside.exists();
+            is_left.then(|| format!("the banks' folders in {} would stay those of {}", beside.display(), earlier.date))
+        }
+    });
+    if let Some(why) = in_the_way {
+        return Err(Failure::input(format!("--out {}: {why}; name another folder", args.out.display())));
     }
     let version = fetch_entries(&client, &args, record, &dir, with_holds).await?;
     head.write(&dir, version)?;
@@ -134,23 +146,15 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let completed = completed.map_err(|error| Failure::failed(error.to_string()))?;
     let folders = completed.map_err(|error| Failure::from(error).while_doing("no pack is made"))?;
     let subject = format!("journal {}, date {}, day hash {}", args.journal, record.date, hex(&record.hash()));
-    let beside = beside(&args.out, signed::ENDING)?;
     let signatures =
         signer.as_ref().map(|signer| signed::stage(&staging.dir(), &beside, signer, &subject)).transpose()?;
     staging.commit()?;
-    match signatures {
-        Some(signatures) => signatures.commit()?,
-        None if earlier.is_some() && beside.exists() => {
-            warn(&format!("{} is that of the earlier pack", beside.display()))
-        }
-        None => {}
-    }
+    signatures.map(Staging::commit).transpose()?;
     if let Some(earlier) = earlier {
-        warn(&format!(
-            "this has replaced the pack of {} with day hash {}",
-            earlier.date,
-            hex(&earlier.hash())
-        ));
+        notify(
+            Notice::PackReplaced,
+            &format!("this has replaced the pack of {} with day hash {}", earlier.date, hex(&earlier.hash())),
+        );
     }
     let (date, day_hash, entries) = (&args.date, hex(&record.hash()), record.booked + record.refused);
     if args.json {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_clearing::Notice;
 use tercet_proto::canonical::{CurrencySpec, Hash};
 
 use super::derived::{derive, folders};
@@ -20,7 +21,7 @@ use crate::clearing::inclusion::Proof;
 use crate::clearing::signing::{Trust, TrustArgs};
 use crate::common::exit::Failure;
 use crate::common::frozen::{json_of, parse_hash};
-use crate::common::output::{counted, hex, print, printable, warn};
+use crate::common::output::{counted, hex, notify, print, printable};
 
 /// More than any proof has.
 const MAX_PROOF_BYTES: u64 = 16 << 20;
@@ -36,7 +37,8 @@ Examples:
   tercet pack verify pack.signed/banks/ICBKCNBJ --signer house.pem
 
 Needs no cluster. Recomputes the chain, both Merkle roots and the day hash, writes every other file again and compares it. The exit code is 5 if
-a byte differs, or a file is missing or added. Get the day hash or the signer's certificate from somebody whom you trust.
+a byte differs, or a file is missing or added. It needs --expect or --signer, or the exit code is 2. Get the day hash or the signer's
+certificate from somebody whom you trust.
 With --signer, DIR may also be a bank's signed folder, or one with signed instructions or notices.")]
 pub(crate) struct VerifyArgs {
     /// The folder of the pack; a proof can be checked without one
@@ -162,7 +164,7 @@ fn verify_signed(dir: &Path, trust: &Trust, args: &VerifyArgs) -> Result<(), Fai
 /// Verifies a pack, proofs, or both.
 ///
 /// # Errors
-/// Exit code 5 if anything is not what it must be.
+/// Exit code 5 if anything is not what it must be, and else 2 if there is neither a day hash nor a signer to compare with.
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let trust = args.trust.load()?;
     if let Some((dir, trust)) =
@@ -200,7 +202,10 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             value["previous_date"] = json!(previous.record.date.to_string());
         }
         for code in day.unproven_digits.iter().filter(|code| CurrencySpec::of_iso(code).is_none()) {
-            warn(&format!("only the pack of the date that added {code} proves its number of decimals"));
+            notify(
+                Notice::UnprovenDigits,
+                &format!("only the pack of the date that added {code} proves its number of decimals"),
+            );
         }
     }
     let mut proven = Vec::new();
@@ -213,7 +218,9 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     }
     value["proofs"] = proven.into();
     if args.expect.is_none() && trust.is_none() {
-        warn("without --expect, this shows only that the pack agrees with itself");
+        return Err(Failure::input(
+            "not verified: the pack agrees with itself, as a forged one would. Give --expect with the day hash that `tercet day seal` has printed, or --signer",
+        ));
     }
     print(&if args.json { value.to_string() } else { lines.join("\n") })
 }

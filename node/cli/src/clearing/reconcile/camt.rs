@@ -14,7 +14,7 @@ use super::item::{Claim, Edge, Item, Source, StatedBalance, shifted, signed, wid
 use super::item::{at_line, unreadable};
 use super::names::{Names, Party};
 use super::summary::{self, Tally};
-use super::unchecked::Reason;
+use super::unchecked::{Reason, Unchecked};
 use crate::common::exit::Failure;
 
 /// The elements of a header or a report that tell which file this is, and nothing of the account.
@@ -66,7 +66,9 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
         source.rename(account, names);
     }
     for (name, line) in &outline.others {
-        source.unchecked.add(Reason::NotRead, name, *line, "");
+        // Anything else is a whole message or report of another kind.
+        let add = if *name == "SplmtryData" { Unchecked::add } else { Unchecked::add_doubt };
+        add(&mut source.unchecked, Reason::NotRead, name, *line, "");
     }
     let (mut codes, mut balances) = (BTreeSet::new(), Balances::new());
     let (mut period, mut is_period_whole) = (None, true);
@@ -109,7 +111,7 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
         statements.iter().filter(|(_, pages)| pages.is_whole()).map(|(id, _)| *id).collect();
     for (report, id, tally) in read {
         if !are_messages_whole || !whole.contains(&id) {
-            source.unchecked.add(Reason::MissingPages, "other pages", report.values.line, "");
+            source.unchecked.add_doubt(Reason::MissingPages, "other pages", report.values.line, "");
         } else if let Some(summary) = report.element.find("TxsSummry") {
             source.mismatches.extend(summary::compare(summary, &tally, &statements[&id].tally));
         }

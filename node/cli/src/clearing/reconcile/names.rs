@@ -32,8 +32,6 @@ pub(super) struct Names {
     pub(super) participant: String,
     /// The account's name in the journal.
     pub(super) own: String,
-    /// Whether the account was never declared or posted to, so that its name may be misspelt.
-    pub(super) is_unknown: bool,
     pub(super) house: String,
     /// Each participant, by its name and by its id in XML.
     participants: BTreeMap<String, String>,

@@ -92,13 +92,17 @@ pub(super) fn read(
     }
     for warning in table.warnings() {
         let sheets = match &warning {
+            Warning::StaleFormulas => {
+                source.unchecked.add_doubt(Reason::StaleFormulas, "formulas", 0_u32, "");
+                continue;
+            }
             Warning::OtherSheets(sheets) => sheets.as_slice(),
             Warning::UnreadableSheet(sheet) => std::slice::from_ref(sheet),
             _ => &[],
         };
-        sheets
-            .iter()
-            .for_each(|sheet| source.unchecked.add(Reason::OtherSheet, &format!("sheet {sheet}"), 0_u32, ""));
+        sheets.iter().for_each(|sheet| {
+            source.unchecked.add_doubt(Reason::OtherSheet, &format!("sheet {sheet}"), 0_u32, "")
+        });
         source.is_about_other_banks &= sheets.is_empty();
         source.warnings.extend(sheets.is_empty().then(|| warning.to_string()));
     }
@@ -113,6 +117,10 @@ fn is_statement(table: &Table) -> bool {
 impl Reading<'_> {
     fn skip(&mut self, reason: Reason, what: &str, row: &Row<'_>, column: usize) {
         self.source.unchecked.add(reason, what, row.line(), row.text(column));
+    }
+
+    fn doubt(&mut self, reason: Reason, what: &str, row: &Row<'_>, column: usize) {
+        self.source.unchecked.add_doubt(reason, what, row.line(), row.text(column));
     }
 
     fn row(&mut self, row: &Row<'_>) -> Result<(), Failure> {
@@ -139,7 +147,7 @@ impl Reading<'_> {
                 [FROM, TO].into_iter().find(|at| self.names.bank(row.text(*at)).is_none())
             {
                 // It may be another name of the account's bank.
-                self.skip(Reason::UnknownBank, "row of the bank", row, column);
+                self.doubt(Reason::UnknownBank, "row of the bank", row, column);
             }
             return Ok(());
         }
@@ -249,7 +257,8 @@ impl Reading<'_> {
             (DESCRIPTION, Reason::NotInJournal, false),
         ] {
             if !is_settled && is_filled(row, column) {
-                self.skip(reason, &format!("column {}", self.table.title(column)), row, column);
+                let skip = if reason == Reason::Unclear { Self::doubt } else { Self::skip };
+                skip(self, reason, &format!("column {}", self.table.title(column)), row, column);
             }
         }
     }

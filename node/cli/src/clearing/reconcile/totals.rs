@@ -84,7 +84,7 @@ pub(super) fn compare(table: &Table, source: &mut Source) {
                         .to_owned(),
                     items: 0..0,
                 }),
-                _ => source.unchecked.add(
+                _ => source.unchecked.add_doubt(
                     Reason::Unclear,
                     &format!("{name} without a date"),
                     row.line(),

@@ -22,6 +22,7 @@ pub(super) enum Reason {
     OtherName,
     OtherSheet,
     MissingPages,
+    StaleFormulas,
     UnknownBank,
     FurtherBank,
     OwnValue,
@@ -41,6 +42,7 @@ impl Reason {
             Self::OtherName => "the file calls the account otherwise, but has no other",
             Self::OtherSheet => "only one sheet is read",
             Self::MissingPages => "the file lacks pages of the statement",
+            Self::StaleFormulas => "the workbook holds results that may be old",
             Self::UnknownBank => "the journal cannot tell which bank has this name",
             Self::FurtherBank => "it is a further bank of the chain, which the journal does not keep",
             Self::OwnValue => "it differs from the journal's, but a bank may have its own",
@@ -58,6 +60,7 @@ struct Cases {
     /// Of the first. 0: it has none.
     line: u64,
     value: String,
+    may_be_payments: bool,
 }
 
 /// One subject, for a report.
@@ -68,6 +71,8 @@ pub(super) struct Subject<'a> {
     count: u64,
     line: Option<u64>,
     value: Option<&'a str>,
+    /// Whether payments of the account may be in it, so that the file cannot be said to agree.
+    pub(super) may_be_payments: bool,
 }
 
 /// All that was not compared.
@@ -77,12 +82,23 @@ pub(super) struct Unchecked(BTreeMap<(Reason, String), Cases>);
 impl Unchecked {
     /// Adds one case. It may have no line and no value.
     pub(super) fn add(&mut self, reason: Reason, what: &str, line: impl Into<u64>, value: &str) {
+        self.count(reason, what, line.into(), value);
+    }
+
+    /// Adds a case that may be a payment of the account, or may change one.
+    pub(super) fn add_doubt(&mut self, reason: Reason, what: &str, line: impl Into<u64>, value: &str) {
+        self.count(reason, what, line.into(), value).may_be_payments = true;
+    }
+
+    fn count(&mut self, reason: Reason, what: &str, line: u64, value: &str) -> &mut Cases {
         let mut key = (reason, what.chars().take(100).collect());
         if self.0.len() >= MAX_SUBJECTS && !self.0.contains_key(&key) {
             key.1 = "further items".into();
         }
-        let first = || Cases { count: 0, line: line.into(), value: value.chars().take(100).collect() };
-        self.0.entry(key).or_insert_with(first).count += 1;
+        let first = || Cases { line, value: value.chars().take(100).collect(), ..Cases::default() };
+        let cases = self.0.entry(key).or_insert_with(first);
+        cases.count += 1;
+        cases
     }
 
     /// Adds a number of entries or balances.
@@ -99,6 +115,7 @@ impl Unchecked {
             count: cases.count,
             line: Some(cases.line).filter(|line| *line > 0),
             value: Some(cases.value.as_str()).filter(|value| !value.is_empty()),
+            may_be_payments: cases.may_be_payments,
         })
     }
 }

@@ -68,7 +68,25 @@ pub(super) async fn all(
             mend: "change the step, or allow it: expect_outage = true",
         });
     }
+    let mut statuses = views.iter().flat_map(|view| &view.status).flat_map(|status| &status.groups);
+    if drill.mode == Mode::Live && statuses.any(|group| group.geo_journals > 0) {
+        found.push(geo_payments(&stops(drill, safety, views, group), drill.expect_outage));
+    }
     Ok(found)
+}
+
+/// Whether the steps with these effects would stop the journals of class geo, which the probe would not notice.
+fn geo_payments(effects: &[String], expect_outage: bool) -> Check {
+    Check {
+        what: "journals of class geo".into(),
+        found: match effects.iter().find(|effect| effect.ends_with(checks::GEO_REFUSED)) {
+            Some(effect) if expect_outage => Ok(effect.clone()),
+            Some(effect) => Err(format!("{effect}, so their payments would stop")),
+            None => Ok("they go on whenever class city does".into()),
+        },
+        why: "their payments need the remote site",
+        mend: "change the step, or allow it: expect_outage = true",
+    }
 }
 
 /// The group of the probe's journal, if a step depends on it. None also if the journal is still to be made.
@@ -388,6 +406,14 @@ fn cut(safety: &Safety, views: &[NodeView], lines: &Lines) -> Result<String, Str
 mod tests {
     use super::super::presence::tests::cluster;
     use super::*;
+
+    #[test]
+    fn a_drill_stops_payments_of_class_geo_only_if_it_expects_an_outage() {
+        let effect = |what: &str| [format!("during step 1, {what}")];
+        assert!(!geo_payments(&effect(checks::GEO_REFUSED), false).is_fine());
+        assert!(geo_payments(&effect(checks::GEO_REFUSED), true).is_fine());
+        assert!(geo_payments(&[], false).is_fine());
+    }
 
     /// Regression: all checks passed and the approval was used up before the drill's own client was refused.
     #[test]

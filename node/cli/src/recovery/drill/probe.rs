@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use tercet_proto::client::{Client, ClientError};
+use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tokio::sync::watch;
@@ -94,7 +95,7 @@ impl Probe {
         let journal = plan.probe.as_str();
         let found = match client.get_journal(journal, Consistency::Linearizable).await {
             Ok(found) => found,
-            Err(_) => client.create_journal(settings(journal, business_date)).await?,
+            Err(_) => create(client, settings(journal, business_date)).await?,
         };
         // The check before the drill has asked any node, which may not have known the journal yet.
         if holds_payments(&found) {
@@ -102,6 +103,7 @@ impl Probe {
                 "probe: journal {journal} holds payments; name one that is only for drills"
             )));
         }
+        let date = if found.days() == v1::DaysRule::Sessions { &found.business_date } else { business_date };
         let from_seq = found.head.map_or(0, |head| head.seq) + 1;
         let through: Result<Vec<Client>, ClientError> =
             nodes.iter().map(|node| client.only(&client.endpoint_of(node), THROUGH_NODE)).collect();
@@ -112,7 +114,7 @@ impl Probe {
                 through: through?,
                 journal: journal.into(),
                 drill: drill.into(),
-                date: business_date.into(),
+                date: date.into(),
                 measures_latency: plan.externals().next().is_some(),
                 sends_geo: plan.externals().any(|step| step.takeover),
             },
@@ -241,7 +243,20 @@ fn settings(journal: &str, business_date: &str) -> v1::CreateJournalRequest {
         currencies: vec![v1::Currency { code: NO_CURRENCY.into(), digits: Some(0) }],
         default_class: v1::DurabilityClass::City.into(),
         business_date: business_date.to_owned(),
+        days: v1::DaysRule::Labels.into(),
         ..Default::default()
+    }
+}
+
+/// Makes the probe's journal. It has sessions only if the cluster's level knows no new journal without them.
+async fn create(client: &Client, request: v1::CreateJournalRequest) -> Result<v1::Journal, ClientError> {
+    match client.create_journal(request.clone()).await {
+        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::LevelRefused => {
+            client
+                .create_journal(v1::CreateJournalRequest { days: v1::DaysRule::Sessions.into(), ..request })
+                .await
+        }
+        created => created,
     }
 }
 

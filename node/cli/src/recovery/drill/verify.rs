@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use serde::Deserialize;
+use tercet_clearing::Notice;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 
@@ -13,7 +14,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::drills::report::{Report, Summary};
 use crate::common::drills::{JOURNAL, read};
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{hex, print, printable, utc, warn};
+use crate::common::output::{hex, notify, print, printable, utc};
 
 /// The field by which the page of either kind of report is checked.
 #[derive(Deserialize)]
@@ -71,12 +72,12 @@ pub(super) async fn verify(endpoint: &EndpointArgs, given: &Path) -> Result<(), 
     Ok(())
 }
 
-/// Fails if the page was changed. Warns and returns false if that cannot be told.
+/// Fails if the page was changed, or if that cannot be told. False: there is no page.
 fn check_page(path: &Path, json: &[u8]) -> Result<bool, Failure> {
     let shown = path.display();
     let page = match std::fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            warn(&format!("there is no {shown}, so no page was checked"));
+            notify(Notice::OutOfScope, &format!("there is no {shown}, so no page was checked"));
             return Ok(false);
         }
         page => page.map_err(|error| Failure::failed(format!("{shown}: {error}")))?,
@@ -88,12 +89,12 @@ fn check_page(path: &Path, json: &[u8]) -> Result<bool, Failure> {
             Exit::Verification,
             format!("{shown} is not the page that the drill has written"),
         )),
-        None => {
-            warn(&format!(
-                "{shown} is not verified: releases before 0.4.0 recorded no digest of the page; rely on the JSON"
-            ));
-            Ok(false)
-        }
+        None => Err(Failure::new(
+            Exit::InPart,
+            format!(
+                "the report is verified, but not {shown}: releases before 0.4.0 recorded no digest of the page; rely on the JSON"
+            ),
+        )),
     }
 }
 
@@ -109,7 +110,7 @@ mod tests {
             let page = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&page, render(json).unwrap()).unwrap();
             assert!(read(json).is_ok());
-            assert!(!check_page(page.path(), json).unwrap());
+            assert_eq!(check_page(page.path(), json).unwrap_err().exit, Exit::InPart);
         }
     }
 

@@ -15,9 +15,10 @@ use tercet_recovery::guide::histories::{Next, is_challenged, next};
 
 use super::service::data_dir;
 use super::step::{Shell, Stage, Step, word};
+use crate::common::exit::Failure;
 use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::{counted, printable, utc, warn};
+use crate::common::output::{counted, printable, utc};
 use crate::common::views::NodeView;
 use crate::recovery::abandoned::{UNCERTIFIED, author, data_dirs_in, findings, statements};
 use crate::recovery::ends;
@@ -50,8 +51,8 @@ impl Sources<'_> {
         dirs.any(|dir| dir.join("KEY").exists())
     }
 
-    /// Reads where the sources end. Also returns the folders that have any.
-    async fn look(&self, all: &[Abandoned]) -> (Vec<PathBuf>, Vec<AtHand>) {
+    /// Reads where the sources end. Also returns the folders that have any, and why the backup cannot be read.
+    async fn look(&self, all: &[Abandoned]) -> (Vec<PathBuf>, Vec<AtHand>, Option<Failure>) {
         let mut folders = Vec::new();
         let mut at_hand = Vec::new();
         for folder in self.folders {
@@ -66,24 +67,21 @@ impl Sources<'_> {
         if !self.from.is_empty() && (0..all.len()).any(is_compared) {
             match ends::backed_up(self.from, &self.keys.load(), all, &is_compared).await {
                 Ok(epochs) => at_hand.extend(epochs.into_iter().map(|epoch| epoch.found)),
-                Err(failure) => {
-                    warn(&format!("the backup is not compared with what was salvaged: {failure}"))
-                }
+                Err(failure) => return (folders, at_hand, Some(failure)),
             }
         }
-        (folders, at_hand)
+        (folders, at_hand, None)
     }
 
-    /// The number of entries that closed histories have missed, as far as the operator's keys and role allow to find them.
-    async fn count_overlooked(&self, client: &Client, all: &[Abandoned], folders: &[PathBuf]) -> u64 {
+    /// The number of entries that closed histories have missed.
+    async fn count_overlooked(
+        &self,
+        client: &Client,
+        all: &[Abandoned],
+        folders: &[PathBuf],
+    ) -> Result<u64, Failure> {
         let given = Given { folders, from: self.from, keys: &self.keys.load(), scratch: None };
-        let counted = given.count_overlooked(client, all, &OffloadArgs::from_urls(self.offload)).await;
-        counted.unwrap_or_else(|failure| {
-            warn(&printable(&format!(
-                "the verdict may not cover these sources, so run `tercet salvage --book` on them: {failure}"
-            )));
-            0
-        })
+        given.count_overlooked(client, all, &OffloadArgs::from_urls(self.offload)).await
     }
 }
 
@@ -95,7 +93,7 @@ pub(super) async fn salvage(
     views: &[NodeView],
     shell: &Shell,
 ) -> Option<Stage> {
-    let (folders, at_hand) = sources.look(all).await;
+    let (folders, at_hand, unread) = sources.look(all).await;
     let unseen =
         at_hand.iter().filter(|source| is_challenged(all, source)).map(|source| source_name(&source.end));
     let unseen = unseen.collect::<Vec<_>>().join(", ");
@@ -108,9 +106,16 @@ pub(super) async fn salvage(
         shell.tercet(&format!("salvage{given}{}{keys} --book{more}", flags("--offload", sources.offload)))
     };
     let Some(next) = next(all, &at_hand, !sources.from.is_empty()) else {
-        let count =
-            if at_hand.is_empty() { 0 } else { sources.count_overlooked(client, all, &folders).await };
-        return (count > 0).then(|| overlooked(count, salvage("")));
+        let count = match unread {
+            Some(failure) => Err(failure.while_doing("the backup")),
+            None if at_hand.is_empty() => Ok(0),
+            None => sources.count_overlooked(client, all, &folders).await,
+        };
+        return match count {
+            Ok(0) => None,
+            Ok(count) => Some(overlooked(count, salvage(""))),
+            Err(failure) => Some(not_compared(&failure, salvage(""))),
+        };
     };
     let (name, steps) = match next {
         Next::Salvage => ("salvage", vec![Step::run(BOOK, salvage(""))]),
@@ -145,7 +150,19 @@ pub(super) async fn salvage(
         0 => format!("no salvage has read {unseen} to the end"),
         open => format!("{} not salvaged", counted(open, "history is", "histories are")),
     };
-    Some(Stage { name, summary: format!("{cause}, so acknowledged payments may be missing"), steps })
+    let unread =
+        unread.map(|failure| format!("; the backup is not compared with what was salvaged: {failure}"));
+    let summary = format!("{cause}, so acknowledged payments may be missing{}", unread.unwrap_or_default());
+    Some(Stage { name, summary, steps })
+}
+
+/// The stage for sources that cannot be read with the operator's keys and role, although every history is closed.
+fn not_compared(failure: &Failure, salvage: String) -> Stage {
+    let summary = format!(
+        "the sources could not be compared with the cluster, and may hold entries that it lacks: {failure}"
+    );
+    let why = "Give this command the keys and a role that read the sources and every journal. A salvage reads them, too.";
+    Stage { name: "unread", summary, steps: vec![Step::run(why, salvage).decision()] }
 }
 
 /// The stage for entries that are missing although every history is closed.

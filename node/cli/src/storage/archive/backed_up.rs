@@ -8,12 +8,13 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use tercet_backup::{BackupError, ClusterId, Point, Records, Repository, Settings, Store, Unit};
+use tercet_clearing::Notice;
 use tercet_storage::archive::Cluster;
 use tercet_storage::cipher::WrappingKeys;
 use tercet_storage::{GroupId, LogRecord};
 
 use crate::common::exit::Failure;
-use crate::common::output::warn;
+use crate::common::output::notify;
 
 /// The newest point of an epoch.
 pub(super) struct BackedUp {
@@ -47,7 +48,7 @@ impl BackedUp {
         let (repository, mut epochs) = (Repository::combine(&[store], own, keys)?, Vec::new());
         for epoch in repository.epochs()?.into_iter().rev() {
             let (point, skipped) = repository.newest_good_point(epoch)?;
-            skipped.iter().for_each(|damage| warn(&damage.to_string()));
+            skipped.iter().for_each(|damage| notify(Notice::DamageBypassed, &damage.to_string()));
             epochs.extend(point.map(|point| Self {
                 repository: repository.clone(),
                 point,
@@ -89,5 +90,5 @@ impl BackedUp {
 }
 
 fn explain(error: &BackupError) {
-    warn(&format!("the backup cannot be read: {error}"));
+    notify(Notice::DamageBypassed, &format!("the backup cannot be read: {error}"));
 }

@@ -9,6 +9,7 @@ use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
 use tercet_base::durable::{Access, make_dirs};
+use tercet_clearing::Notice;
 use tercet_replica::keys::{TablesChecked, check_tables};
 use tercet_storage::ClosedLog;
 use tercet_storage::archive::{Archive, ArchiveError};
@@ -16,7 +17,7 @@ use tercet_storage::archive::{Archive, ArchiveError};
 use super::directory::{Directory, Finding, named};
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
-use crate::common::output::{counted, print, printable, warn};
+use crate::common::output::{counted, notify, print, printable};
 
 /// Arguments of `tercet archive verify`.
 #[derive(Debug, Args)]
@@ -72,8 +73,11 @@ pub(crate) fn check_files(dir: &Directory, scratch: Option<&Path>) -> Result<Che
             None => findings.push(Finding::new("log", "missing", "is missing")),
         }
         tables = checked_tables(dir, scratch)?;
+    } else if dir.path.join("log").exists() {
+        findings.push(Finding::new("NODE", "missing", "is missing"));
     } else {
-        warn(
+        notify(
+            Notice::OutOfScope,
             "this is no whole data directory: its tables, and whether its newest units are there, are not checked",
         );
     }
@@ -85,7 +89,10 @@ pub(crate) fn check_files(dir: &Directory, scratch: Option<&Path>) -> Result<Che
     let note = |file: &String| Finding::new(file, "note", "is damaged or missing; the node writes it again");
     findings.extend(archive.damaged_notes().iter().map(note));
     if dir.key.as_ref().is_some_and(|key| key.tamperings() > 0) {
-        warn("some of the damage is tampering: a checksum is right, but the authentication tag is wrong");
+        notify(
+            Notice::Tampering,
+            "some of the damage is tampering: a checksum is right, but the authentication tag is wrong",
+        );
     }
     findings.extend(tables.faults.iter().map(|message| table_finding(message)));
     Ok(CheckedFiles { archive, tables, findings })
@@ -100,9 +107,12 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let offloaded: u64 = totals.iter().map(|totals| totals.offloaded_units).sum();
     if offloaded > 0 {
         let units = counted(offloaded, "unit is", "units are");
-        warn(&format!(
-            "{units} offloaded, and only heads are checked here; `tercet backup verify` checks the records"
-        ));
+        notify(
+            Notice::OutOfScope,
+            &format!(
+                "{units} offloaded, and only heads are checked here; `tercet backup verify` checks the records"
+            ),
+        );
     }
     let records: u64 = totals.iter().map(|totals| totals.records).fold(0, u64::saturating_add);
     if args.json {

@@ -13,6 +13,7 @@ use tercet_backup::{
     BackupError, Checkpoint, CheckpointName, ClusterId, EpochName, Log as _, Repository, Size, StateFile,
     Store, Unit, View, is_due,
 };
+use tercet_clearing::Notice;
 use tercet_proto::v1;
 use tercet_proto::v1::read_checkpoint_request::Step;
 use tercet_replica::raft::state_machine::table_name;
@@ -24,7 +25,7 @@ use tercet_storage::{GroupId, LogRecord};
 use super::nodes::{Live, Nodes};
 use super::offloaded::units_to_cover;
 use crate::common::exit::Failure;
-use crate::common::output::{printable, warn};
+use crate::common::output::{notify, printable};
 
 /// A node writes its own checkpoint before it offers one.
 const MAKE_LIMIT: Duration = Duration::from_secs(300);
@@ -192,7 +193,7 @@ impl Taker {
                 let pause = match self.take_due(when, false) {
                     Ok(_) => began.elapsed() * REST_FACTOR,
                     Err(error) => {
-                        warn(&no_checkpoint(&error));
+                        notify(Notice::BackupPending, &no_checkpoint(&error));
                         CHECKPOINT_PAUSE
                     }
                 };

@@ -4,11 +4,12 @@ use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use tercet_backup::{Amount, PointName, Repository};
+use tercet_clearing::Notice;
 
 use super::words::{age, epoch_id, point_json, point_text};
 use crate::common::exit::Failure;
 use crate::common::key_args::KeyArgs;
-use crate::common::output::{counted, print, printable, utc, warn};
+use crate::common::output::{counted, notify, print, printable, utc};
 use crate::common::store_args::{Opened, StoreArgs};
 use crate::storage::lineage::{Lineage, Relatives};
 
@@ -42,7 +43,7 @@ pub(super) fn list(args: &ListArgs) -> Result<(), Failure> {
     let (store, keys) = (args.store.store()?, args.keys.load());
     let Opened { open: mut all, closed } = args.store.open_some(&store, &keys)?;
     for (cluster, why) in closed {
-        warn(&why.to_string());
+        notify(Notice::SpareKey, &why.to_string());
         all.push(Repository::without_key(&store, cluster));
     }
     let lineage = Lineage::read(&store, &keys);
@@ -68,7 +69,7 @@ fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(
         let (newest, skipped) =
             if is_open { repository.newest_good_point(epoch)? } else { (None, Vec::new()) };
         let points = repository.points(epoch)?;
-        skipped.iter().for_each(|damage| warn(&damage.to_string()));
+        skipped.iter().for_each(|damage| notify(Notice::DamageBypassed, &damage.to_string()));
         let (oldest, named) =
             (points.first().map(|oldest| utc(oldest.time_us)), &points[points.len().saturating_sub(limit)..]);
         let count = counted(points.len() as u64, "point", "points");

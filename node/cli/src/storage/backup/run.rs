@@ -12,17 +12,21 @@ use serde_json::json;
 use tercet_backup::{
     BackupError, ClusterId, Damage, Round, Settings, Store, StoreRequest, View, Writer, Written,
 };
+use tercet_clearing::Notice;
+use tercet_clearing::overrides::Doubt;
 use tercet_replica::raft::codec::CUTS;
 use tercet_storage::cipher::WrappingKeys;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::checkpoints::{Taken, Taker, When, no_checkpoint};
 use super::nodes::Nodes;
-use super::words::{damage_json, named, point_json, point_text};
+use super::words::{damage_json, lost_records, named, point_json, point_text};
+use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
+use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::{KeyArgs, VaultArgs};
-use crate::common::output::{counted, even_unread, print, printable, report_failure, warn};
+use crate::common::output::{counted, even_unread, notify, print, printable, report_failure};
 use crate::common::store_args::blocking;
 use crate::storage::lineage::predecessor;
 
@@ -60,7 +64,8 @@ AWS_METADATA_ENDPOINT names another address of the metadata service.
 
 While the store or the cluster fails, it warns and tries again. SIGTERM ends it at once, and does no harm. With --once, exit code 0 means that
 everything that was acknowledged before the command began has been copied; it gives up with 1 after --timeout seconds of failures. Other exit
-codes: 3 the cluster refuses or has another history, or --existing finds no backup; 5 objects stay missing or damaged; 78 wrong key.")]
+codes: 3 the cluster refuses or has another history, or --existing finds no backup; 5 objects stay missing or damaged;
+6 records are lost on every node; 78 wrong key.")]
 pub(crate) struct RunArgs {
     /// Where the backup goes: s3://BUCKET/PREFIX, file:///DIR or a path
     #[arg(long, env = "TERCET_BACKUP_URL", value_name = "URL")]
@@ -87,6 +92,8 @@ pub(crate) struct RunArgs {
     /// When it takes a checkpoint
     #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
     checkpoint: When,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     #[command(flatten)]
     endpoint: EndpointArgs,
     /// Prints one JSON object for each point
@@ -201,11 +208,16 @@ impl Runner {
                         if is_once {
                             return Err(Failure::new(Exit::Verification, why));
                         }
-                        warn(&why);
+                        notify(Notice::BackupDamaged, &why);
                     }
+                    let lost = lost_records(&round.holes);
                     if is_once {
-                        return Ok(());
+                        let given = self.args.anyway.given()?;
+                        return lost.map_or(Ok(()), |why| {
+                            stop_unless(&given, Doubt::LostRecords, Exit::InPart, &why)
+                        });
                     }
+                    lost.iter().for_each(|why| notify(Notice::BackupDamaged, why));
                     (warned, pause) = (None, PAUSE);
                     std::thread::sleep(interval.saturating_sub(began.elapsed()));
                     continue;
@@ -226,7 +238,7 @@ impl Runner {
                 )));
             }
             if warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY) {
-                warn(&format!("the backup tries again: {}", printable(&why)));
+                notify(Notice::Retrying, &format!("the backup tries again: {}", printable(&why)));
                 warned = Some(Instant::now());
             }
             std::thread::sleep(pause);
@@ -258,11 +270,14 @@ impl Runner {
             Ok(false) => return Ok((view, first)),
             Err(error) if self.args.checkpoint == When::Always || !unbridged.is_empty() => return Err(error),
             Err(error) => {
-                warn(&no_checkpoint(&error));
+                notify(Notice::BackupPending, &no_checkpoint(&error));
                 return Ok((view, first));
             }
         }
         let (view, mut second) = self.round(next_in, true)?;
+        if second.holes.is_empty() {
+            second.holes.clone_from(&first.holes);
+        }
         // Only the first round may have read everything.
         let stays = |damage: &Damage| {
             !unbridged.contains(damage) && second.damage.iter().all(|again| again.object != damage.object)
@@ -280,9 +295,10 @@ impl Runner {
                 live.correction_us.abs() / 1_000_000,
                 if live.correction_us < 0 { "ahead of" } else { "behind" },
             );
-            warn(&format!(
-                "this machine's clock is {seconds} s {way} the nodes'; points are dated by theirs"
-            ));
+            notify(
+                Notice::BackupClock,
+                &format!("this machine's clock is {seconds} s {way} the nodes'; points are dated by theirs"),
+            );
         }
         if self.cluster != Some(view.cluster) {
             let former = match predecessor(&self.store, &self.keys, view.cluster, &mut live) {
@@ -292,14 +308,17 @@ impl Runner {
             if let Some(former) = former {
                 self.writer.succeed(&former)?;
             }
-            self.writer.prepare(view.cluster)?.iter().for_each(|warning| warn(&printable(warning)));
+            self.writer
+                .prepare(view.cluster)?
+                .iter()
+                .for_each(|warning| notify(Notice::BackupStore, &printable(warning)));
             self.cluster = Some(view.cluster);
         }
         // Where the nodes have lost records, only a whole reading tells whether the store still has them.
         let reads_all = self.args.repair || (self.args.once && live.has_holes(None));
         let write = if reads_all && view.is_confirmed && !is_second { Writer::repair } else { Writer::round };
         let round = write(&mut self.writer, &view, &mut live)?;
-        round.warnings.iter().for_each(|warning| warn(warning));
+        round.warnings.iter().for_each(|warning| notify(Notice::BackupStore, warning));
         if self.reported_refills < self.writer.refills() {
             let answers = live.ask_of_store(&view, &self.url, 0, StoreRequest::Emptied);
             if answers.iter().any(|(_, answer)| answer.is_some()) {
@@ -307,13 +326,18 @@ impl Runner {
             }
         }
         if view.is_confirmed && round.is_whole && live.report(&self.url, &view, &round, next_in) == 0 {
-            warn("no node has taken the report of this point, so status shows an older one");
+            notify(
+                Notice::BackupPending,
+                "no node has taken the report of this point, so status shows an older one",
+            );
         }
         if !self.args.repair {
-            round
-                .repaired
-                .iter()
-                .for_each(|object| warn(&format!("{object} was missing or damaged, and is written again")));
+            round.repaired.iter().for_each(|object| {
+                notify(
+                    Notice::DamageBypassed,
+                    &format!("{object} was missing or damaged, and is written again"),
+                )
+            });
         }
         Ok((view, round))
     }

@@ -1,6 +1,6 @@
 //! `tercet backup verify`: reads a whole backup, and on request replays it and compares it with its cluster.
 //!
-//! Invariant: exit code 0 means that each epoch's newest point can be restored, and that no object is damaged.
+//! Invariant: exit code 0 means that each epoch's newest point can be restored, and that no object is damaged and no record lost.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,17 +8,21 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use tercet_backup::{BackupError, Damage, Holes, Repository, Verified, View, name_records};
+use tercet_backup::{BackupError, Damage, Repository, Verified, View};
+use tercet_clearing::Notice;
+use tercet_clearing::overrides::Doubt;
 use tercet_proto::v1::BackupStatus;
 
 use super::compare::compare;
 use super::deep::check_point;
 use super::nodes::{Live, Nodes};
-use super::words::{damage_json, named, point_json, point_text, span};
+use super::words::{damage_json, lost_records, named, point_json, point_text, span};
+use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
+use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
-use crate::common::output::{counted, even_unread, print, printable, progress_counter, warn};
+use crate::common::output::{counted, even_unread, notify, print, printable, progress_counter};
 use crate::common::store_args::{StoreArgs, left_out};
 
 /// Arguments of `tercet backup verify`.
@@ -33,8 +37,8 @@ those that are not given. It only reads, and may run beside a
 backup or a prune. It checks every cluster of the store, unless --cluster or --endpoint names one.
 
 Exit code 5 names what is missing or damaged; `tercet backup run --repair` writes it again from the running cluster. A store that was set back
-to an earlier time looks intact: only --endpoint shows that. Exit code 6: the keys open only some of the clusters, and those are intact. Exit
-code 78: wrong key.")]
+to an earlier time looks intact: only --endpoint shows that. Exit code 6: the keys open only some of the clusters, and those are intact; or
+records are lost on every node and in the store. Exit code 78: wrong key.")]
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     store: StoreArgs,
@@ -58,6 +62,8 @@ pub(crate) struct VerifyArgs {
     /// Fails if the newest point lacks records and is older than this; by default, when the nodes call it stale
     #[arg(long, value_name = "SPAN", value_parser = span, requires = "endpoint")]
     max_age: Option<Duration>,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
@@ -70,11 +76,11 @@ struct Report {
     lines: Vec<String>,
     damage: Vec<Damage>,
     problems: Vec<String>,
-    has_holes: bool,
+    lost: Vec<String>,
 }
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
-    let (store, keys) = (args.store.store()?, args.keys.load());
+    let (store, keys, given) = (args.store.store()?, args.keys.load(), args.anyway.given()?);
     let endpoint = (!args.endpoint.is_empty())
         .then(|| EndpointArgs::of(args.endpoint.clone(), args.certs.clone()).with_timeout(args.timeout));
     let mut nodes = endpoint.as_ref().map(Nodes::new).transpose()?;
@@ -114,7 +120,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         report.add(json!({ "cluster_id": cluster.to_string() }), damage, problems);
     }
     let is_intact = report.damage.is_empty() && report.problems.is_empty();
-    let verdict = match (report.has_holes, closed.is_empty()) {
+    let verdict = match (!report.lost.is_empty(), closed.is_empty()) {
         (true, _) => {
             "the backup has all that the cluster has, but LACKS RECORDS that were lost on every node"
         }
@@ -122,17 +128,20 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         (false, false) => "the clusters that were read are intact",
     };
     report.lines.extend(is_intact.then(|| verdict.to_owned()));
-    let json = || json!({ "ok": is_intact && closed.is_empty(), "clusters": report.clusters }).to_string();
+    let is_complete = closed.is_empty() && (report.lost.is_empty() || given.allows(Doubt::LostRecords));
+    let json = || json!({ "ok": is_intact && is_complete, "clusters": report.clusters }).to_string();
     even_unread(print(&if args.json { json() } else { report.lines.join("\n") }))?;
     if !report.damage.is_empty() {
         let advice = "`tercet backup run --repair` writes objects again from the running cluster";
         report.problems.push(format!("{}; {advice}", named(&report.damage)));
     }
-    if is_intact {
-        left_out(&closed).map_or(Ok(()), Err)
-    } else {
-        Err(Failure::new(Exit::Verification, report.problems.join("; ")))
+    if !is_intact {
+        return Err(Failure::new(Exit::Verification, [report.problems, report.lost].concat().join("; ")));
     }
+    if !report.lost.is_empty() {
+        stop_unless(&given, Doubt::LostRecords, Exit::InPart, &report.lost.join("; "))?;
+    }
+    left_out(&closed).map_or(Ok(()), Err)
 }
 
 impl Report {
@@ -159,13 +168,16 @@ fn check(
     live: Option<(&mut (View, Live<'_>), &[BackupStatus])>,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    repository.unused_keys()?.iter().for_each(|warning| warn(warning));
+    repository.unused_keys()?.iter().for_each(|warning| notify(Notice::SpareKey, warning));
     let verified = read_all(repository)?;
     if verified.unnamed_records > 0 {
         let records = counted(verified.unnamed_records, "record", "records");
-        warn(&format!(
-            "no point names the newest {records}: a backup is under way or was interrupted, or its last point is lost"
-        ));
+        notify(
+            Notice::BackupPending,
+            &format!(
+                "no point names the newest {records}: a backup is under way or was interrupted, or its last point is lost"
+            ),
+        );
     }
     let (damage, mut problems, mut points) = (verified.damage(), Vec::new(), Vec::new());
     let objects = counted(verified.objects, "object", "objects");
@@ -199,13 +211,7 @@ fn check(
         points.push(value);
         report.lines.push(line);
     }
-    for Holes { group, lost, .. } in &verified.holes {
-        let lost = name_records(lost);
-        warn(&format!(
-            "{lost} of group {group} are lost on every node and in this store; a restore needs `tercet restore plan --partial`"
-        ));
-    }
-    report.has_holes |= !verified.holes.is_empty();
+    report.lost.extend(lost_records(&verified.holes));
     let holes = verified.holes.iter().flat_map(|holes| {
         holes.lost.iter().map(
             |lost| json!({ "group": holes.group, "first_index": lost.start(), "last_index": lost.end() }),

@@ -80,6 +80,17 @@ pub(super) fn named(damage: &[Damage]) -> String {
     first.join("; ") + &more.map_or_else(String::new, |more| format!("; and {more} more"))
 }
 
+/// Names the records that a backup lacks because every node has lost them. None: there are none.
+pub(super) fn lost_records(holes: &[tercet_backup::Holes]) -> Option<String> {
+    let named = holes
+        .iter()
+        .map(|holes| format!("{} of group {}", tercet_backup::name_records(&holes.lost), holes.group));
+    let named = named.collect::<Vec<_>>().join(", ");
+    (!holes.is_empty()).then(|| {
+        format!("{named} are lost on every node, so the backup lacks them; a restore needs `tercet restore plan --partial`")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use tercet_backup::{EpochName, Holes, Repository};
+use tercet_clearing::Notice;
+use tercet_clearing::overrides::Doubt;
 use tercet_proto::topology::Topology;
 use tercet_storage::cipher::{Key, WrappingKeys};
 use time::OffsetDateTime;
@@ -21,13 +23,15 @@ use super::sources::Sources;
 use super::successor::Successor;
 use super::target::Target;
 use super::{build, chains, choose};
+use crate::common::anyway::AnywayArgs;
 use crate::common::checks::Check;
 use crate::common::connect::EndpointArgs;
+use crate::common::doubted::stop_unless;
 use crate::common::drills::restore::{Journal, RestoreReport, Step, Targets};
 use crate::common::drills::{make_place, record, write_restore};
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
-use crate::common::output::{counted, print, printable, utc, warn};
+use crate::common::output::{counted, notify, print, utc};
 use crate::common::replicas::chain::name_gaps;
 use crate::common::scratch::ScratchDir;
 use crate::common::store_args::blocking;
@@ -49,10 +53,10 @@ and build one node's directory; the RPO is the age of the newest point. If that 
 It needs no cluster. With --endpoint it restores that cluster's backup, counts the entries that the point lacks, and records the report's digest
 in the journal _drills, for `tercet drill verify`; that needs the role operator. Without it, a store of several clusters needs --cluster.
 
-Entries are compared by their chain hashes. Those that were lost on every node before the backup was made are named, and fail no drill.
+Entries are compared by their chain hashes. Those that were lost on every node before the backup was made are named, and the drill does not pass.
 
-Exit code 5: the restore has failed, has missed a target, or gives another history than the cluster's. Exit code 6: it has passed, and the
-digest is not recorded. Exit code 78: wrong key.")]
+Exit code 5: the restore has failed, has missed a target, or gives another history than the cluster's. Exit code 6: entries are lost, a target
+was not tested, another cluster of the store may be the one in use, or the digest is not recorded. Exit code 78: wrong key.")]
 pub(crate) struct DrillArgs {
     #[command(flatten)]
     store: Sources,
@@ -82,6 +86,8 @@ pub(crate) struct DrillArgs {
     /// How long a request to the cluster may take, repetitions included: seconds, or a duration such as 2m
     #[arg(long, value_name = "DURATION", default_value = "30", value_parser = crate::parse_timeout)]
     timeout: Duration,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Prints the report as one JSON object
     #[arg(long)]
     json: bool,
@@ -101,15 +107,21 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
             "--endpoint or TERCET_ENDPOINT names the cluster {id}, not {named}"
         )));
     }
-    let (begun, is_json) = (OffsetDateTime::now_utc(), args.json);
+    let (begun, is_json, given) = (OffsetDateTime::now_utc(), args.json, args.anyway.given()?);
     let reached = live.as_ref().and_then(|live| live.as_ref().ok());
     let now_us = tercet_backup::now_us().saturating_add(reached.map_or(0, |live| live.correction_us));
     let reached = reached.cloned();
-    let (Drill { mut report, checks, first_us, .. }, out) =
+    let (Drill { mut report, checks, first_us, other_history, lost, .. }, out) =
         blocking(move || rehearse(&args, reached.as_ref(), begun, now_us)).await?;
     let age_us = first_us.and_then(|first_us| u64::try_from(now_us.saturating_sub(first_us)).ok());
     report.mark_untested(age_us.map(|age_us| ms(Duration::from_micros(age_us))));
     report.conclude(&checks);
+    let has_failed = !report.passed();
+    let doubts = [(Doubt::LostRecords, lost), (Doubt::OtherHistory, other_history)];
+    let doubts = Vec::from_iter(doubts.into_iter().filter_map(|(doubt, why)| Some((doubt, why?))));
+    if let Some((_, why)) = doubts.iter().find(|(doubt, _)| !has_failed && !given.allows(*doubt)) {
+        report.verdict = format!("failed: {why}");
+    }
     let json = write_restore(&out, &mut report)?;
     let recorded = match live {
         None => Ok("no cluster has its digest; --endpoint records it".into()),
@@ -124,13 +136,18 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
         let digest = recorded.as_deref().unwrap_or("no cluster has its digest");
         print(&format!("{}\n{}: {digest}", report.describe(), out.join("report.json").display()))?;
     }
-    if !report.passed() {
+    if has_failed {
         return Err(Failure::new(Exit::Verification, format!("drill {}: {}", report.drill, report.verdict)));
     }
-    recorded.map(drop).map_err(|mut failure| {
-        failure.exit = Exit::InPart;
-        failure
-    })
+    doubts.iter().try_for_each(|(doubt, why)| stop_unless(&given, *doubt, Exit::InPart, why))?;
+    recorded.map_err(|failure| Failure { exit: Exit::InPart, ..failure })?;
+    if report.not_tested.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::InPart,
+        format!("drill {}: {}", report.drill, report.not_tested.qualify(report.verdict.clone())),
+    ))
 }
 
 /// Says what the RPO rests on. The target judges it.
@@ -141,7 +158,7 @@ fn loss_check(dated: Dated, missing: Option<u64>) -> Check {
     );
     if matches!(dated, Dated::Ahead(_)) {
         let why = "the point is dated in the future, so the RPO rests on the times of the entries";
-        warn(why);
+        notify(Notice::BackupClock, why);
         found = format!("{found}; {why}");
     }
     Check {
@@ -169,7 +186,7 @@ fn history_check(live: &Live, epoch: EpochName, loss: &Result<Option<Loss>, Fail
             let found = format!(
                 "the point holds nothing since a takeover, which has carried all its entries on; {epochs}"
             );
-            warn(&found);
+            notify(Notice::BackupBeforeTakeover, &found);
             Ok(found)
         }
         Ok(None) if live.is_in(epoch) => {
@@ -200,7 +217,6 @@ fn holes_check(restored: &Restored, repaired: Option<u32>) -> Check {
             "lost on every node, in a hole of the log: {lost}. A restore needs `tercet restore plan --partial`, and takes those journals' balances from a checkpoint"
         )),
     };
-    found.iter().for_each(|found| warn(&printable(found)));
     Check {
         what: "name the lost entries".into(),
         found,
@@ -238,7 +254,8 @@ fn rehearse(
     let lineage = Lineage::read(&store, &keys);
     let started = Instant::now();
     let repository = args.store.repository(&keys)?;
-    lineage.warning(repository.cluster()).iter().for_each(|warning| warn(warning));
+    // A cluster that answers at the endpoint is the one in use.
+    let other_history = lineage.warning(repository.cluster()).filter(|_| live.is_none());
     let newest = match choose::newest(&repository, args.epoch) {
         Err(failure) if failure.exit == Exit::Input => return Err(failure),
         newest => newest,
@@ -254,6 +271,8 @@ fn rehearse(
     let mut drill = Drill {
         report,
         checks: Vec::new(),
+        other_history,
+        lost: None,
         dated: None,
         first_us: None,
         chosen_after: began.elapsed(),
@@ -273,6 +292,10 @@ fn rehearse(
 struct Drill {
     report: RestoreReport,
     checks: Vec<Check>,
+    /// Why another cluster of the store may be the one in use.
+    other_history: Option<String>,
+    /// Names the entries that are lost on every node.
+    lost: Option<String>,
     /// None until the point is planned.
     dated: Option<Dated>,
     /// When the history began. None: not known, or not needed.
@@ -310,7 +333,9 @@ impl Drill {
         if !restored.gaps.is_empty() {
             self.report.unreadable =
                 Some(restored.gaps.values().flatten().map(|gap| gap.end() - gap.start() + 1).sum());
-            self.checks.push(holes_check(restored, live.and_then(|live| live.repaired_group(restored))));
+            let check = holes_check(restored, live.and_then(|live| live.repaired_group(restored)));
+            self.lost = check.found.clone().ok();
+            self.checks.push(check);
         }
         let live = live?;
         let loss = live.loss(restored, epoch);

@@ -5,6 +5,7 @@
 use std::io::Write as _;
 
 use tercet_backup::{Checkpoint, CheckpointName, Point, Repository, name_records};
+use tercet_clearing::Notice;
 use tercet_ledger::ledger::ProposalView;
 use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_replica::rebirth::{Bequest, Builder, Heir};
@@ -14,7 +15,7 @@ use tercet_storage::table::TableId;
 use super::choose::MEND;
 use super::plan::{GroupCut, Start};
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{progress_bar, warn};
+use crate::common::output::{notify, progress_bar};
 use crate::storage::ahead::ahead;
 
 /// Where the units before a checkpoint go.
@@ -139,11 +140,14 @@ pub(super) fn begin(
                 return Ok(checkpoint.unarchived());
             }
             Err(failure) if failure.exit == Exit::Verification => {
-                warn(&format!("{failure}; that checkpoint is passed over"))
+                notify(Notice::DamageBypassed, &format!("{failure}; that checkpoint is passed over"))
             }
             Err(failure) => return Err(failure),
         }
     }
-    warn(&format!("group {} has no checkpoint any more, so its whole log is replayed", cut.group));
+    notify(
+        Notice::DamageBypassed,
+        &format!("group {} has no checkpoint any more, so its whole log is replayed", cut.group),
+    );
     Ok(0)
 }

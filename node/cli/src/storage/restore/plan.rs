@@ -9,10 +9,11 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tercet_base::durable::{Access, NewFile};
+use tercet_clearing::Notice;
 use tercet_proto::canonical::sha256;
 
 use crate::common::exit::Failure;
-use crate::common::output::{hex, warn};
+use crate::common::output::{hex, notify};
 
 pub(super) const FORMAT: u32 = 1;
 const CHECKSUM: &str = "plan_sha256";
@@ -225,10 +226,13 @@ impl Plan {
         // With the usual mode, because the nodes' user reads it.
         NewFile::new(path, Access::Ordinary).put(text.as_bytes()).map_err(failed)?;
         if replaces {
-            warn(&format!(
-                "{} held another plan; nodes that were restored with it must be restored again",
-                path.display()
-            ));
+            notify(
+                Notice::RestoreDetail,
+                &format!(
+                    "{} held another plan; nodes that were restored with it must be restored again",
+                    path.display()
+                ),
+            );
         }
         Ok(())
     }

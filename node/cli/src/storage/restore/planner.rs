@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::path::Path;
 
 use tercet_backup::{CheckpointName, ClusterId, Point, Repository, name_records, now_us};
+use tercet_clearing::Notice;
 use tercet_ledger::epoch::Record;
 use tercet_ledger::ledger::{AccessText, Ledger};
 
@@ -17,7 +18,7 @@ use super::survey::{Cut, Survey};
 use super::target::{Target, Through};
 use crate::common::exit::{Exit, Failure};
 use crate::common::moments::parse_time;
-use crate::common::output::{counted, printable, utc, warn};
+use crate::common::output::{counted, notify, printable, utc};
 use crate::storage::dating::reach_us;
 use crate::storage::resume::{Begun, Reading, Resumer};
 
@@ -93,7 +94,7 @@ impl<'a> Planner<'a> {
                 plan.notes.push(note.into());
             }
             if let Some(damage) = survey.damage {
-                warn(&format!("{damage}; it lies beyond the cut"));
+                notify(Notice::PlanDetail, &format!("{damage}; it lies beyond the cut"));
                 plan.notes.push(format!(
                     "{damage}. Nothing that is kept lies in it, but MORE IS LOST than this plan shows: group {group} is counted only up to there."
                 ));
@@ -104,7 +105,7 @@ impl<'a> Planner<'a> {
             plan.journals.extend(survey.journals.into_values());
         }
         let passed = self.resumer.passed.take();
-        passed.iter().for_each(|note| warn(&printable(note)));
+        passed.iter().for_each(|note| notify(Notice::DamageBypassed, &printable(note)));
         plan.notes.extend(passed);
         plan.journals.sort_by(|one, other| one.name.cmp(&other.name));
         if matches!(target, Target::Until(_)) {
@@ -197,7 +198,7 @@ impl<'a> Planner<'a> {
                  cannot be read or reversed, and no chain or day that holds them can be verified.",
                 name_records(&lost)
             );
-            warn(&note);
+            notify(Notice::PlanDetail, &note);
             plan.notes.push(note);
         }
         let lost_records = lost.into_iter().map(|lost| [*lost.start(), *lost.end()]).collect();
