@@ -75,5 +75,6 @@ notices! {
     Unencrypted "unencrypted" "It is about who can read a disk, and changes no entry. A node that has lost its encryption raises an alarm.",
     UnmatchedName "unmatched-name" "The name matches nothing yet, and the table is refused if that would leave a journal with payments open or a denied key working.",
     DeniedNodes "denied-nodes" "A denial must not wait. Payments that cannot be placed without those nodes are refused, and `health` shows it.",
+    Compiler "compiler" "No fault of that compiler is known to change an entry, and `tercet verify` recomputes every chain and balance.",
     Unreachable "unreachable" "An address or a certificate does not fit, so connections fail. No request is answered wrongly.",
 }

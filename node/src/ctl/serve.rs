@@ -23,7 +23,7 @@ use crate::topology_truth::TruthError;
 use tercet_cli::exit::{Exit, Failure};
 use tercet_cli::keys::{KeyArgs, VaultArgs};
 use tercet_cli::offload_args::OffloadArgs;
-use tercet_cli::output::notice;
+use tercet_cli::output::{Notice, notice, notify};
 
 /// Arguments of `tercet serve`.
 #[derive(Debug, Args)]
@@ -174,8 +174,9 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
         .for_node(&keys, &args.data_dir, args.single_store)
         .map_err(|failure| vault.judge(failure))?;
     if !args.stores.is_empty() && !keys.is_empty() && key::is_plain(&args.data_dir) {
-        notice(
-            "tercet: the data directory is not encrypted, and stays so: the keys open only the backups of --offload",
+        notify(
+            Notice::Unencrypted,
+            "the data directory is not encrypted, and stays so: the keys open only the backups of --offload",
         );
         keys = WrappingKeys::default();
     }
@@ -211,7 +212,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     notice(&format!("tercet: node {} serving clients on {}", server.node(), server.client_address()));
     notice(&format!("tercet: disk {}", server.disk_description()));
     if let Some(warning) = option_env!("TERCET_COMPILER_WARNING") {
-        notice(&format!("tercet: {warning}"));
+        notify(Notice::Compiler, warning);
     }
     let failure = tokio::select! {
         signal = stop.wait() => {

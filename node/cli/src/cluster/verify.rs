@@ -45,7 +45,7 @@ a replica could not be read through to the head (unless it may be unreachable).
 
 With --resume or --from-day, earlier entries are not read, and each replica's line says which ones were. Exit code 3 when the
 journal does not continue the file's result, or the date has another hash: a takeover or a restore has changed the history.
-Exit code 6 when the nodes know of lost records, which may lie in the part that was not read.")]
+With --from-day, exit code 6 when the nodes know of lost records, which may lie in the part that was not read.")]
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -118,7 +118,7 @@ fn ensure_no_holes(args: &VerifyArgs, views: &[NodeView], group: u32) -> Result<
     if !archives.any(|archive| archive.holes > 0) {
         return Ok(());
     }
-    let why = "the nodes know of lost records in this journal's group, which this run may not have read: verify without --from-day and --resume";
+    let why = "the nodes know of lost records in this journal's group, which this run may not have read: verify without --from-day";
     stop_unless(&args.anyway.given()?, Doubt::LostRecords, Exit::InPart, why)
 }
 
@@ -171,7 +171,6 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
         }
     };
     let verdicts = verify_each(client, &views, &head, args.wait(), scope_of).await;
-    let is_resumed = basis.is_some();
     report(args, basis, &verdicts)?;
     let is_verified = |name: &str| {
         verdicts
@@ -186,8 +185,7 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
     let recomputed = whole.at_head.and_then(|at_head| at_head.get().cloned());
     let recomputed = recomputed.ok_or_else(|| Failure::failed("no replica was read through to the head"))?;
     let (journal, journal_hash) = (args.journal.clone(), hex(&sha256(&head.creation_record)));
-    Last { cluster_id, journal, journal_hash, replicas, recomputed }.write(path)?;
-    if is_resumed { ensure_no_holes(args, &views, head.group) } else { Ok(()) }
+    Last { cluster_id, journal, journal_hash, replicas, recomputed }.write(path)
 }
 
 async fn from_day(args: &VerifyArgs, client: &Client, date: &str) -> Result<(), Failure> {
