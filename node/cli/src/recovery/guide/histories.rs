@@ -18,7 +18,7 @@ use super::step::{Shell, Stage, Step, word};
 use crate::common::exit::Failure;
 use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::{counted, printable, utc};
+use crate::common::output::{counted, utc};
 use crate::common::views::NodeView;
 use crate::recovery::abandoned::{UNCERTIFIED, author, data_dirs_in, findings, statements};
 use crate::recovery::ends;
