@@ -10,8 +10,23 @@ import shutil
 from functools import partial
 
 import pytest
-from kit import ALONE, Client, Pki, cases, eventually, flip_bit, grant, metrics_page, run_tercet, stop, tercet_says, unless_refused, wait_for
-from kit.backups import Backup, cut, endpoint, tercet
+from kit import (
+    ALONE,
+    SETUP_SEQS,
+    Client,
+    Pki,
+    cases,
+    eventually,
+    flip_bit,
+    grant,
+    metrics_page,
+    run_tercet,
+    stop,
+    tercet_says,
+    unless_refused,
+    wait_for,
+)
+from kit.backups import ACCEPT_LOSS, Backup, cut, endpoint, tercet
 from kit.checkpoints import ACCESS, Named, Restore, checkpoint, heads_of
 from kit.takeover import lose_the_city
 
@@ -35,10 +50,10 @@ def start_restored(restore, *more):
     return backup
 
 
-def drill(backup, code=0):
+def drill(backup, *more, code=0):
     out = backup.cluster.dir / "drill"
     shutil.rmtree(out, ignore_errors=True)
-    return tercet("restore", "drill", "--from", backup.url, "--key-file", backup.key, *endpoint(backup.node), "--out", out, code=code)
+    return tercet("restore", "drill", "--from", backup.url, "--key-file", backup.key, *endpoint(backup.node), "--out", out, *more, code=code)
 
 
 def wait_for_remote(cluster):
@@ -131,7 +146,7 @@ def abandoned(dir):
         for count, missing in ((8, 8), (2, 10), (3, 13)):
             cluster.book(remote, f"remote-{count}", ["one"], count)
             report = drill(backup, code=5)
-            assert report["missing"] == missing and "it has 11 entries" in report["verdict"], report
+            assert report["missing"] == missing and f"it has {11 + SETUP_SEQS} entries" in report["verdict"], report
         assert drill(earlier)["missing"] == 13
         backup("run", "--once")
         assert drill(backup)["missing"] == 0
@@ -207,29 +222,32 @@ def hole(dir):
     with Named(dir, "restored") as cluster:
         backup = start_restored(Restore(first, cluster), "--partial")
         cluster.book(backup.node, "new", ["one"], 2)
-        backup("run", "--once")
+        backup("run", "--once", code=6)
         wait_for_remote(cluster)
         node = backup.node = lose_the_city(cluster)
-        lost = sum(not is_readable(node, "one", seq) for seq in range(1, 61))
+        lost = sum(not is_readable(node, "one", seq) for seq in range(1, 61 + SETUP_SEQS))
         assert 5 < lost < 30
-        backup("run", "--once")
-        backup("verify", "--deep", *endpoint(node))
+        backup("run", "--once", *ACCEPT_LOSS)
+        assert not backup("verify", *endpoint(node), code=6)["ok"]
+        assert backup("verify", "--deep", *endpoint(node), *ACCEPT_LOSS)["ok"]
         cluster.book(node, "newest", ["one", "idle"], 1)
-        report = drill(backup)
+        assert drill(backup, code=6)["verdict"].startswith("failed: lost on every node")
+        report = drill(backup, *ACCEPT_LOSS)
         assert (report["unreadable"], report["missing"]) == (lost + 5, 2), report
         run_tercet("drill", "verify", cluster.dir / "drill/report.json", *endpoint(node))
 
         file, certificate = dir / "position.json", tercet("certificate", "show", *endpoint(node))
         file.write_text(json.dumps(certificate))
-        text = tercet_says("certificate", "verify", file, *endpoint(node))
-        assert f"one: {lost} entries (seq" in text and "idle: 5 entries (seq 1 to 5)" in text, text
+        text = tercet_says("certificate", "verify", file, *endpoint(node), code=6)
+        run_tercet("certificate", "verify", file, *endpoint(node), *ACCEPT_LOSS)
+        assert f"one: {lost} entries (seq" in text and f"idle: 5 entries (seq {SETUP_SEQS + 1} to {SETUP_SEQS + 5})" in text, text
         for journal in certificate["journals"]:
             file.write_text(json.dumps(certificate | {"journals": [journal | {"chain_hash": "00" * 32}]}))
             run_tercet("certificate", "verify", file, *endpoint(node), code=5)
         verify = ["verify", *endpoint(node), "--allow-unreachable", "--journal"]
         assert f"{lost} entries (seq" in tercet_says(*verify, "one", code=1)
         run_tercet(*verify, "two", "--resume", dir / "two.json")
-        assert "0 entries after seq 5" in tercet_says(*verify, "two", "--resume", dir / "two.json")
+        assert f"0 entries after seq {SETUP_SEQS + 5}" in tercet_says(*verify, "two", "--resume", dir / "two.json")
 
         # A known hole excuses no other damage.
         unit = next((backup.url / report["cluster_id"]).glob("units/0/0-*"))

@@ -15,7 +15,7 @@ from functools import partial
 
 import pytest
 from kit import ALONE, CITY, Refused, cases, eventually, expect_refusal, flip_bit, stop, wait_for
-from kit.backups import Backup, cut, tercet
+from kit.backups import ACCEPT_LOSS, Backup, cut, tercet
 from kit.checkpoints import ACCESS, JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
 from kit.stores import BUCKET, SeaweedFs, environment
 from kit.takeover import take_over
@@ -217,10 +217,10 @@ def hole(dir):
         new("run", "--once", "--checkpoint", "never", code=5)
         new("verify", code=5)
         for backup in (old, new):
-            assert backup("run", "--once")["checkpoints"]
-            assert backup("verify", "--deep")["clusters"][0]["lost_records"]
+            assert backup("run", "--once", code=6)["checkpoints"]
+            assert backup("verify", "--deep", code=6)["clusters"][0]["lost_records"]
             backup("prune", "--keep", "0")
-            assert not backup("run", "--once")["repaired"]
+            assert not backup("run", "--once", *ACCEPT_LOSS)["repaired"]
     restore = Restore(old, Named(dir, "bridged"))
     assert "--partial" in restore.plan("--quick", code=5)
     assert heads_of(restore.plan("--partial", url=new.url)) == cluster.heads()

@@ -9,7 +9,7 @@ import os
 import shutil
 
 import pytest
-from kit import CITY, REMOTE_LINES, Cluster, eventually, flip_bit, run_tercet
+from kit import CITY, REMOTE_LINES, SETUP_SEQS, Cluster, eventually, flip_bit, run_tercet
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.takeover import take_over
 
@@ -92,7 +92,7 @@ def damage(cluster, first, second):
     heads, notes = restores.heads([store], "--partial")
     assert "PARTIAL RESTORE" in notes and unit.name in notes, notes
     assert all(head in history[journal] for journal, head in heads.items()), heads
-    assert 10 < heads["two"][0] < 50 and heads["one"][0] - heads["two"][0] in (0, 1), heads
+    assert 10 < heads["two"][0] - SETUP_SEQS < 50 and heads["one"][0] - heads["two"][0] in (0, 1), heads
     for point in store.glob("*/points/*/*"):
         point.unlink()
     restores.plan([store], "--rebuild", code=5)

@@ -8,8 +8,8 @@ import shutil
 from functools import partial
 
 import pytest
-from kit import LOCAL, eventually, flip_bit, stop, unless_refused, wait_for, wait_for_each
-from kit.backups import Backup, cut, endpoint
+from kit import LOCAL, SETUP_SEQS, eventually, flip_bit, stop, unless_refused, wait_for, wait_for_each
+from kit.backups import ACCEPT_LOSS, Backup, cut, endpoint
 from kit.checkpoints import Named, Restore, heads_of
 from kit.offload import files, offloaded, warnings
 
@@ -23,7 +23,7 @@ DAMAGE = [
     (None, []),
     (flip_bit, [1]),
 ]
-LOST_SEQS = [unit * ENTRIES_PER_UNIT + entry + 1 for unit, (_, entries) in enumerate(DAMAGE) for entry in entries]
+LOST_SEQS = [SETUP_SEQS + unit * ENTRIES_PER_UNIT + entry + 1 for unit, (_, entries) in enumerate(DAMAGE) for entry in entries]
 DAMAGED_UNITS = sum(damage is not None for damage, _ in DAMAGE)
 
 
@@ -93,18 +93,18 @@ def trial(dir):
         intact_units_come_back(cluster, old)
         cluster.book(node, "later", ["one"], 2)
         receipts, said = cluster.receipts["one"], []
-        new("run", "--once", "--timeout", "60", warnings=said)
+        new("run", "--once", "--timeout", "60", *ACCEPT_LOSS, warnings=said)
         assert any("--partial" in warning for warning in said), said
         wait_for_each(cluster, "has its holes", lambda one: holes(one) == DAMAGED_UNITS)
         assert unreadable(node, receipts) == LOST_SEQS
 
         # The old store keeps its objects until an operator gives them up.
         assert len(old("run", "--once", code=5)["damage"]) == DAMAGED_UNITS
-        old("run", "--repair")
+        old("run", "--repair", code=6)
         assert flipped.with_name(f"{flipped.name}.damaged").exists()
         for backup in (old, new):
-            backup("run", "--once")
-            assert backup("verify", "--deep", *endpoint(node))["clusters"][0]["lost_records"]
+            backup("run", "--once", code=6)
+            assert backup("verify", "--deep", *endpoint(node), code=6)["clusters"][0]["lost_records"]
         wait_for("status stops advising a repair", lambda: "--repair" not in warnings(node), patience=180)
 
         flipped.write_bytes(intact)
@@ -128,5 +128,5 @@ def trial(dir):
         restored.serve(*offload_flags(new))
         own = Backup(restored, new.url, node)
         own.key = new.key
-        own("verify", "--deep", "--cluster", own("run", "--once", "--timeout", "60")["cluster_id"])
-        assert unreadable(node, receipts) == sorted([*LOST_SEQS, 13, 14, 15])
+        own("verify", "--deep", *ACCEPT_LOSS, "--cluster", own("run", "--once", "--timeout", "60", *ACCEPT_LOSS)["cluster_id"])
+        assert unreadable(node, receipts) == sorted([*LOST_SEQS, *(SETUP_SEQS + seq for seq in (13, 14, 15))])

@@ -24,8 +24,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Refused, Workers, eventually, flip_bit, run_tercet, wait_for
-from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
+from kit import NEAR_RTT_MS, ROOT, SETUP_SEQS, TERCET, Client, Cluster, Refused, Workers, eventually, flip_bit, run_tercet, wait_for
+from kit.sealed_days import BANKS, DAYS, UNSETTLED, Journal, payment, two_days
 from kit.takeover import lose_the_city
 
 PAGE = (ROOT / "docs/backup.md").read_text()
@@ -137,7 +137,7 @@ def books(cluster: Named) -> list[Any]:
 def fill(operator: Operator, cluster: Named, entries: int) -> None:
     journal, client = Journal(cluster["a1"], "interbank"), cluster["a1"].client
     two_days(journal, operator.dir)
-    journal.run("day", "seal", DAYS[0])
+    journal.run("day", "seal", DAYS[0], *UNSETTLED)
     eventually(lambda: client.create_journal("load"))
     if entries:
         eventually(lambda: client.create_journal("bulk"))
@@ -224,7 +224,9 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
 
 
 def drill(operator: Operator, original: Named) -> None:
-    names = {"a1:7201": original.endpoints, "$out": "reports/restore"}
+    young = ["restore", "drill", "--from", operator.store, *KEY, "--rpo", "10h", "--out", "untested"]
+    assert "the RPO target was not tested" in operator.run(*young, code=6)
+    names = {"a1:7201": original.endpoints, "$out": "reports/restore", " --rpo 10m": ""}
     said = [operator.run(*words) for heading in ("Rehearse a restore", "Look after it") for words in operator.page(heading, **names)]
     (file,) = (operator.dir / "reports").glob("*/report.json")
     report = json.loads(file.read_text())
@@ -313,8 +315,9 @@ def everything_is_gone(operator: Operator, restored: Named, before: list[Any], w
     assert len(stored) == of(plan, "load")["last_seq"]
     for seq, (key, chain_hash, when) in writers.receipts.items():
         assert stored[seq] == (key, chain_hash) if seq in stored else when > seconds(plan["backup"]["time"]), seq
-    old, new = eventually(lambda: client.append("load", [stored[1][0], "new"]))
-    assert (old.seq, old.chain_hash, new.seq) == (1, stored[1][1], len(stored) + 1) and old.replayed, (old, new)
+    first = SETUP_SEQS + 1
+    old, new = eventually(lambda: client.append("load", [stored[first][0], "new"]))
+    assert (old.seq, old.chain_hash, new.seq) == (first, stored[first][1], len(stored) + 1) and old.replayed, (old, new)
     operator.run("verify", "--journal", "load")
     # The plan's cluster has a history of its own by now.
     assert "new plan" in operator.run("restore", "run", "plan.json", "--node", "a1", "--data-dir", "again", *KEY, code=2)
@@ -324,7 +327,8 @@ def several_clusters(operator: Operator, topology: Path) -> None:
     """The original is marked, and a key that opens only one cluster serves for that one."""
     plan, store = operator.read("plan.json"), operator.dir / "two-keys"
     old, new = plan["backup"]["cluster_id"], plan["cluster_id"]
-    assert "SUPERSEDED" in operator.plan(topology, "--cluster", old)
+    assert "SUPERSEDED" in operator.plan(topology, "--cluster", old, code=3)
+    operator.plan(topology, "--cluster", old, "--anyway=other-history", "--reason", "the restored cluster was a rehearsal")
     shutil.copytree(operator.store, store)
     said = operator.run("keys", "rewrap", "--backup", store, "--cluster", old, *KEY, "--new-key-file", "wrong.key")
     assert f"cluster {old}: removed the keys" in said, said
@@ -365,7 +369,9 @@ def second_disaster(operator: Operator, restored: Named, topology: Path, golden:
     operator.run(*back_up)
     operator.run("backup", "prune", "--from", operator.store, *own, *KEY, "--keep", "0s")
     assert not (operator.store / own[1] / operator.read("other.json")["backup"]["point"]).exists()
-    said = operator.run("restore", "run", "other.json", "--node", "c1", "--data-dir", "third", *KEY, "--node-key-file", "wrong.key")
+    run = ["restore", "run", "other.json", "--node", "c1", "--data-dir", "third", *KEY, "--node-key-file", "wrong.key"]
+    assert "has grown" in operator.run(*run, code=3) and not (operator.dir / "third").exists()
+    said = operator.run(*run, "--anyway=plan-outdated", "--reason", "a copy beside the original")
     assert "has grown" in said and "is encrypted" in said, said
     assert not any(b"alone-2" in file.read_bytes() for file in (operator.dir / "third").rglob("*") if file.is_file())
 

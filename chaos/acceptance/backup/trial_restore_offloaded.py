@@ -6,9 +6,9 @@ Then the restored cluster offloads to a backup of its own in the same store, and
 import shutil
 
 import pytest
-from kit import Cluster, eventually, wait_for_each
+from kit import SETUP_SEQS, Cluster, eventually, wait_for_each
 from kit.backups import PLANTED, Backup, cut, tercet
-from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
+from kit.sealed_days import BANKS, DAYS, UNSETTLED, Journal, payment, two_days
 
 JOURNAL, OLD = "interbank", "old-entries"
 # Long time-outs, so that a busy machine keeps its leader.
@@ -60,7 +60,7 @@ def assert_hidden(dir):
 
 def assert_duplicate(cluster, first):
     again = cluster.append(first.key)
-    assert again.replayed and (again.seq, again.chain_hash) == (1, first.chain_hash), again
+    assert again.replayed and (again.seq, again.chain_hash) == (first.seq, first.chain_hash), again
 
 
 @pytest.mark.patient
@@ -72,13 +72,13 @@ def trial(dir):
         oldest = original.append("oldest")
         journal = Journal(original["a1"], JOURNAL)
         two_days(journal, dir)
-        journal.run("day", "seal", DAYS[0])
+        journal.run("day", "seal", DAYS[0], *UNSETTLED)
         original.offload()
         # These are in no unit, only in the backup's tail.
         journal.append(payment("reserved", 2, BANKS[1], BANKS[0], 23, kind="HOLD"))
         original.append("newest")
         before = original.books()
-        assert len(before[0]) > 1100 and [one["entry"]["key"] for one in before[1]] == ["oldest", "newest"]
+        assert len(before[0]) > 1100 and [one["entry"]["key"] for one in before[1][SETUP_SEQS:]] == ["oldest", "newest"]
         original.backup("run", "--once")
     shutil.rmtree(original.dir)
 
@@ -97,7 +97,7 @@ def trial(dir):
         assert restored.books() == before
         assert_duplicate(restored, oldest)
         new = restored.append("new")
-        assert (new.seq, new.replayed) == (3, False), new
+        assert (new.seq, new.replayed) == (SETUP_SEQS + 3, False), new
     assert_hidden(restored.dir)
     assert_hidden(dir / "store")
     return f"{len(before[0]) + len(before[1])} entries are equal"

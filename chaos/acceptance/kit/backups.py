@@ -10,6 +10,7 @@ from kit import TERCET, eventually, json_lines, run_tercet, wait_for
 
 JOURNAL = "ledger"
 PLANTED = b"a-planted-payload-that-no-object-may-show"
+ACCEPT_LOSS = ("--anyway=lost-records", "--reason", "no copy is left")
 
 
 def tercet(*arguments, code=0, env=None, warnings=None):

@@ -79,7 +79,7 @@ def checkpoint(backup):
 def assert_known(node, receipts):
     """The entries are all there, and the oldest and the newest key are duplicates."""
     for journal, expected in receipts.items():
-        found = eventually(partial(node.client.read, journal))
+        found = eventually(partial(node.client.read_appended, journal))
         assert [(one.seq, one.chain_hash) for one in found] == [(one.seq, one.chain_hash) for one in expected], journal
         for first in (expected[0], expected[-1]):
             (again,) = eventually(partial(node.client.append, journal, [first.key]))

@@ -15,6 +15,7 @@ BANKS = ["AAAACNBJ", "=1+1", "<b>", "../x"]
 # A second account of the first bank, with a name that is too long for a camt.053's id.
 LONG = "工商银行/" + "long-" * 8
 UETR = "eb6305c9-1f7f-49de-aed0-16487c27b42d"
+UNSETTLED = ("--anyway=unsettled", "--reason", "the sessions stay open for the trial")
 SCRIPT = ROOT / "node/cli/verify_day.py"
 
 
@@ -31,11 +32,14 @@ class Journal:
         return json_lines(self.run(*verb, "--json").stdout)
 
     def create(self, *rules: str) -> None:
-        verb = ["journal", "create", self.name, "--currency", "CNY", "--business-date", DAYS[0]]
+        verb = ["journal", "create", self.name, "--currency", "CNY", "--business-date", DAYS[0], "--class", "city"]
         finished([TERCET, *verb, *rules, "--endpoint", self.endpoint], 0)
 
     def append(self, *entries: dict[str, Any], code: int = 0) -> None:
         self.run("append", "--file", "-", "--record-refusals", stdin="".join(json.dumps(one) + "\n" for one in entries), code=code)
+
+    def declare(self, *rules: dict[str, Any]) -> None:
+        self.append(*({"key": f"declare-{rule['account']}", "kind": "ACCOUNT", "businessDate": DAYS[0], "account": rule} for rule in rules))
 
     def cut(self, day: int) -> None:
         self.run("day", "cut", "--closing", DAYS[day], "--next", DAYS[day + 1])
@@ -48,14 +52,18 @@ def payment(key: str, day: int, payer: str, payee: str, amount: int, currency: s
     return {"key": key, "kind": "PAYMENT", "businessDate": DAYS[day], "postings": postings(payer, payee, str(amount), currency), **more}
 
 
+def bank(account: str, participant: str = "", **floors: int) -> dict[str, Any]:
+    """A POSITION account, with a floor for each currency that is named."""
+    limits = [{"currency": code, "floor": str(floor)} for code, floor in floors.items()]
+    return {"account": account, "participant": participant or account, "role": "POSITION", "limits": limits}
+
+
 def two_days(journal: Journal, dir: Path) -> None:
     """Leaves the first date frozen, and the second one with its late session open."""
-    journal.create("--declared-accounts", "--sessions", "--roll-late")
-    limits = [{"currency": "CNY", "floor": "-1000000"}]
-    rules = [{"account": bank, "participant": bank, "role": "POSITION", "limits": limits} for bank in BANKS]
-    rules += [{"account": LONG, "participant": BANKS[0], "role": "POSITION"}, {"account": "house", "participant": "HOUSE", "role": "SETTLEMENT"}]
-    journal.append(*({"key": f"a{at}", "kind": "ACCOUNT", "businessDate": DAYS[0], "account": rule} for at, rule in enumerate(rules)))
+    journal.create("--roll-late")
     journal.run("journal", "amend", "--add-currency", "JPY")
+    house = {"account": "house", "participant": "HOUSE", "role": "SETTLEMENT"}
+    journal.declare(*(bank(name, CNY=-1_000_000) for name in BANKS), bank(LONG, BANKS[0], JPY=-5000), house)
     # More than one block of a day file.
     journal.append(*(payment(f"p{n}", 0, BANKS[n % 4], BANKS[(n + 1) % 4], 1 + n) for n in range(1100)))
     journal.append(

@@ -5,7 +5,7 @@ import subprocess
 import time
 
 import pytest
-from kit import TERCET, Cluster, Load, expect_refusal, wait_for
+from kit import GEO, TERCET, Cluster, Load, expect_refusal, wait_for
 
 # The report and another client see the same gap, each at its own appends: 15 ms apart on two idle cores. The machine may be busy.
 APART = 0.1
@@ -68,7 +68,8 @@ def a_report_is_true(cluster, dir):
         began = time.monotonic()
         drill = Drill(cluster, dir, [CUT % "4s", TO_B])
         code, report, said = drill.finish()
-        assert code == 0 and report["verdict"] == "passed" and report["probed"]["missing"] == 0, said
+        # The fault ends within the target, so that is not tested.
+        assert code == 6 and report["verdict"] == "passed" and report["probed"]["missing"] == 0, said
         load.stop()
         apart.append(abs(load.longest_gap(began) - report["rto_ms"] / 1000))
         print(f"another client: {load.longest_gap(began) * 1000:.0f} ms, the report: {report['rto_ms']:.0f} ms")
@@ -90,20 +91,20 @@ def a_report_is_true(cluster, dir):
     return min(apart), report["rto_ms"]
 
 
-def passed(cluster, dir, steps):
+def passed(cluster, dir, steps, expected=0):
     """A drill that begins while zone a leads, and whose faults of 6 s outlast its target."""
     cluster.whole()
     wait_for("zone a leads", lambda: cluster.leader().zone == "a")
     drill = Drill(cluster, dir, steps, rto="5s")
     code, report, said = drill.finish()
-    assert code == 0 and report["verdict"] == "passed" and not is_cut(cluster), said
+    assert code == expected and report["verdict"] == "passed" and not is_cut(cluster), said
     assert drill.verify()[0] == 0
     return report, said, (drill.out / "report.html").read_text()
 
 
 def a_fault_that_misses_the_leader_tests_nothing(cluster, dir):
     """Regression: it passed without a reservation, and its chart did not show the wait that the caption explained."""
-    report, said, page = passed(cluster, dir, [TO_B, CUT % "6s"])
+    report, said, page = passed(cluster, dir, [TO_B, CUT % "6s"], expected=6)
     for target in ("rto", "rpo"):
         why = report.get("not_tested", {}).get(target) or ""
         assert why.startswith("no failover took place") and "in zone b" in why, said
@@ -153,7 +154,7 @@ def nobody_reads_it(cluster, dir):
     """Regression: a drill whose reader had gone ended with code 0 in any case, and without its digest in the cluster."""
     drill = begun(cluster, dir, [CUT % "4s"])
     drill.process.stdout.close()
-    assert drill.process.wait(timeout=120) == 0
+    assert drill.process.wait(timeout=120) == 6
     code, said = drill.verify()
     assert code == 0, said
 
@@ -164,6 +165,13 @@ def a_dead_drill_leaves_nothing(cluster, dir):
     killed = time.monotonic()
     wait_for("the nodes end it", lambda: not is_cut(cluster))
     return time.monotonic() - killed
+
+
+def payments_of_class_geo_are_not_stopped_unasked(cluster, dir):
+    cluster.whole()
+    cluster.leader().client.create_journal("far", GEO)
+    code, _, said = Drill(cluster, dir, ['{ do = "fault", kind = "cut", site = "west", for = "2s" }']).finish()
+    assert code == 3 and "class geo is refused, so their payments would stop" in said and not is_cut(cluster), said
 
 
 def nobody_else_may(cluster):
@@ -184,5 +192,6 @@ def trial(dir):
         what_is_against_it_is_said(cluster, dir)
         nobody_reads_it(cluster, dir)
         left = a_dead_drill_leaves_nothing(cluster, dir)
+        payments_of_class_geo_are_not_stopped_unasked(cluster, dir)
         assert left < 10, f"the faults of a dead drill lasted for {left:.1f} s"
         return f"RTO {rto_ms:.0f} ms, {apart * 1000:.0f} ms from another client's; a dead drill's faults ended after {left:.1f} s"

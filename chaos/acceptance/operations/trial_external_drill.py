@@ -56,7 +56,8 @@ class Drill:
         """The report, whose verdict matches this pattern. Whatever the verdict, the cluster has its digest."""
         code, said = self.process.wait(timeout=180), self.log.read_text()
         report = json.loads((self.out / "report.json").read_text())
-        assert re.fullmatch(verdict, report["verdict"]) and code == (0 if verdict == "passed" else 5), said
+        has_reservation = report.get("not_tested") or report.get("salvage")
+        assert re.fullmatch(verdict, report["verdict"]) and code == (5 if verdict != "passed" else 6 if has_reservation else 0), said
         assert "The fault was external" in said and "The fault was external" in (self.out / "report.html").read_text(), said
         who = "human-auditor" if (self.out.parent / "access.toml").exists() else "svc-trial"
         self.cluster["c1"].says("drill", "verify", str(self.out / "report.json"), certs=who)

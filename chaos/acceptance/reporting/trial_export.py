@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import DAY, NEXT_DAY, TERCET, Cluster, files_of, flip_bit, wait_for
+from kit import DAY, NEXT_DAY, SETUP_SEQS, TERCET, Cluster, declaration, files_of, flip_bit, wait_for
 from kit.exports import BALANCES, FLOWS, REFUSALS, SPARK_VIEWS, Query, engine, in_duckdb
 from kit.settlement import Journal, pay
 from kit.takeover import lose_the_city
@@ -43,6 +43,7 @@ def sums(node: Any, dir: Path) -> None:
     journal.tercet("export", "--out", "lake")
     assert in_duckdb(lake)(BALANCES) == []
     journal.tercet("journal", "amend", "007", "--add-currency", "JPY", "--add-currency", "KWD", own=False)
+    journal.append(*(declaration(name, DIGITS) for name in "xyz"))
     journal.append({**pay("工商银行", "<b>清算", 700), "key": "undone"}, pay("<b>清算", "工商银行", 55))
     journal.append(pay("x", "y", 2**63 - 1, "JPY"), pay("x", "z", 2**63 - 1, "JPY"), pay("y", "z", 1_001, "KWD"))
     journal.append(pay("工商银行", "<b>清算", 9, kind="HOLD"))
@@ -80,6 +81,7 @@ def sums(node: Any, dir: Path) -> None:
 def ancient_dates(node: Any, dir: Path) -> None:
     """A refused entry may have any date. Spark 3 reads one before 1582-10-15 only if the file or the view names the calendar."""
     journal, dates = Journal(node, dir, "ancient", {}), ["0001-01-01", "1582-10-10", "9999-12-31"]
+    journal.append(*map(declaration, "xy"))
     lines = [json.dumps({"key": date, "businessDate": date, **pay("x", "y", 1)}) for date in dates]
     journal.tercet("append", "--file", "-", "--record-refusals", stdin="\n".join(lines), code=6)
     journal.tercet("export", "--out", "lake")
@@ -96,7 +98,7 @@ def interleaved_dates(node: Any, lake: Path) -> None:
     """Without sessions an entry counts for its own date, and dates come in any order."""
     request = node.client.entries("j", [f"dated-{number}" for number in range(9)])
     for number, entry in enumerate(request.entries):
-        entry.business_date = f"2030-01-0{1 + number % 3}"
+        entry.business_date = f"2026-02-0{1 + number % 3}"
     node.client.call("Append", request)
     exported(node, lake)
     found = in_duckdb(lake / "j")("SELECT key, date, accounting_date FROM entries WHERE key LIKE 'dated-%' ORDER BY seq")
@@ -119,7 +121,7 @@ def assert_equal(node: Any, lake: Path) -> None:
     query = in_duckdb(lake / "j")
     due = [(stored.seq, stored.entry.key, stored.chain_hash.hex()) for stored in node.client.read("j")]
     assert query("SELECT seq, key, chain_hash FROM entries ORDER BY seq") == due
-    assert query("SELECT seq, line FROM postings ORDER BY seq, line") == [(seq, line) for seq, _, _ in due for line in (1, 2)]
+    assert query("SELECT seq, line FROM postings ORDER BY seq, line") == [(seq, line) for seq, _, _ in due[SETUP_SEQS:] for line in (1, 2)]
 
 
 def kills(node: Any, lake: Path) -> None:

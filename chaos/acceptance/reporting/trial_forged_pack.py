@@ -8,7 +8,6 @@ the seed picks a part of the changes within tables and statements.
 """
 
 import argparse
-import contextlib
 import csv
 import hashlib
 import io
@@ -23,8 +22,8 @@ from decimal import Decimal
 from xml.etree import ElementTree
 
 import pytest
-from kit import TERCET, Cluster, files_of, run
-from kit.sealed_days import DAYS, LONG, SCRIPT, UETR, Journal, changed, payment, verified
+from kit import TERCET, Cluster, declaration, files_of, run
+from kit.sealed_days import DAYS, LONG, SCRIPT, UETR, UNSETTLED, Journal, bank, changed, payment, verified
 
 VERIFIER = runpy.run_path(str(SCRIPT))
 ElementTree.register_namespace("", "urn:iso:std:iso:20022:tech:xsd:camt.053.001.08")
@@ -35,12 +34,11 @@ ENTRIES_ROOT, BALANCES_ROOT, CHAIN_BEFORE, CHAIN_AFTER = 96, 128, 184, 216
 def make(journal, dir):
     """Two packs with every kind of line, and with names and amounts that are written in a special way. Returns their day hashes."""
     a, b, c, odd = "AAAACNBJ", "=1+1", "aaaacnbj", '-a"&,<\uffff.'
-    journal.create("--sessions", "--roll-late")
-    rules = [{"account": bank, "participant": bank, "role": "POSITION"} for bank in (a, b, c)]
-    rules[1]["limits"] = [{"currency": "CNY", "floor": "-1000"}]
-    rules += [{"account": LONG, "participant": a, "role": "POSITION"}, {"account": "house", "participant": "CLEARING", "role": "SETTLEMENT"}]
-    journal.append(*({"key": f"a{at}", "kind": "ACCOUNT", "businessDate": DAYS[0], "account": rule} for at, rule in enumerate(rules)))
+    journal.create("--roll-late")
     journal.run("journal", "amend", "--add-currency", "JPY")
+    house = {"account": "house", "participant": "CLEARING", "role": "SETTLEMENT"}
+    journal.declare(bank(a, CNY=-1000), bank(b, CNY=-1000), bank(c), bank(LONG, a, JPY=-5000), bank(odd, a), house)
+    journal.append(*(declaration(name) for name in "vwxy"))
     ids = {"messageId": "M", "instructionId": "I", "endToEndId": "@E", "transactionId": "T", "clearingSystemReference": "C", "uetr": UETR}
     journal.append(payment("first", 0, a, b, 700), payment("hold", 0, b, a, 50, kind="HOLD"))
     journal.run("session", "close", "1")
@@ -55,7 +53,7 @@ def make(journal, dir):
     journal.run("settle", "prepare", "1", "--out", dir / "rtgs")
     journal.run("settle", "final", "1", "--reference", "R<1>")
     journal.cut(1)
-    hashes = [one["day_hash"] for one in journal.json("day", "seal", DAYS[1], "--close-late")]
+    hashes = [one["day_hash"] for one in journal.json("day", "seal", DAYS[1], "--close-late", *UNSETTLED)]
     for date in DAYS[:2]:
         journal.run("pack", "make", date, "--out", dir / date)
     journal.run("prove", "rolled", "--out", dir / "proof.json")
@@ -252,8 +250,7 @@ class Folder:
 
 def script_takes(pack=None, expect=None, proofs=()):
     try:
-        with contextlib.redirect_stdout(io.StringIO()):
-            VERIFIER["verify"](pack, expect, None, proofs)
+        VERIFIER["verify"](pack, expect, None, proofs)
     except VERIFIER["FAULTS"]:
         return False
     return True
@@ -261,8 +258,9 @@ def script_takes(pack=None, expect=None, proofs=()):
 
 def tercet_takes(*words):
     done = subprocess.run([TERCET, "pack", "verify", *words], capture_output=True, timeout=60, check=False)
-    assert done.returncode in (0, 5), done
-    return done.returncode == 0
+    # Without a day hash, a pack that agrees with itself gets 2.
+    assert done.returncode in (0 if "--expect" in words else 2, 5), done
+    return done.returncode != 5
 
 
 def laid_out_otherwise(name, data):
@@ -285,7 +283,7 @@ def trial(dir, seed=1, share=0.1):
     assert script_takes(folder.holding({name: laid_out_otherwise(name, data) for name, data in files.items()}), hashes[1])
     # The forger knows his trade: only the day hash, which the auditor has from elsewhere, gives this one away.
     perfect = folder.holding(with_opening(with_opening(files, "w", 10**18 + 2), "v", -(10**18) - 2))
-    verified(perfect)
+    verified(perfect, code=2)
     verified(perfect, "--expect", hashes[1], code=5)
     verified(perfect, "--previous", first, code=5)
 

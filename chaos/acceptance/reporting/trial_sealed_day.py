@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, files_of, finished, has_data, wait_for
-from kit.sealed_days import BANKS, DAYS, LONG, SCRIPT, UETR, Journal, changed, payment, two_days, verified
+from kit import TERCET, Cluster, declaration, files_of, finished, has_data, wait_for
+from kit.sealed_days import BANKS, DAYS, LONG, SCRIPT, UETR, UNSETTLED, Journal, changed, payment, two_days, verified
 from kit.surroundings import SCHEMAS
 
 SCHEMA = SCHEMAS / "camt.053.001.08.xsd"
@@ -84,7 +84,7 @@ def seals(journal: Journal, dir: Path) -> list[str]:
     assert "--close-late" in journal.run("day", "seal", DAYS[1], code=3).stderr
     journal.run("day", "seal", DAYS[2], "--close-late", code=3)
     assert journal.json("day", "show")[0]["date"] == DAYS[0], "a seal that is refused closes no late session"
-    sealed = journal.json("day", "seal", DAYS[1], "--close-late")
+    sealed = journal.json("day", "seal", DAYS[1], "--close-late", *UNSETTLED)
     assert [(one["date"], len(one["agreed"]), one["replayed"]) for one in sealed] == [(DAYS[0], 5, False), (DAYS[1], 5, False)], sealed
     hashes, length = [one["day_hash"] for one in sealed], len(journal.read())
     assert hashes[1] in journal.run("day", "seal", DAYS[1], "--close-late").stdout
@@ -119,6 +119,7 @@ def packs(cluster: Any, journal: Journal, dir: Path, hashes: list[str]) -> None:
     verified(first, "--expect", hashes[0])
     verified(second, "--expect", hashes[1].upper(), "--previous", first)
     verified(second, "--expect", hashes[0], code=5)
+    verified(second, "--previous", first, code=2)
     verified(first, "--previous", second, code=5)
     for name in files:
         with changed(second / name):
@@ -142,7 +143,7 @@ def packs(cluster: Any, journal: Journal, dir: Path, hashes: list[str]) -> None:
     for which in (["known"], ["--key", "too-much"], ["--seq", "1"], ["late"]):
         journal.run("prove", *which, "--out", proof)
         verified("--proof", proof, "--expect", hashes[0])
-    verified(first, "--proof", proof)
+    verified(first, "--proof", proof, "--expect", hashes[0])
     verified(second, "--proof", proof, code=5)
     with changed(proof, b'"late"', b'"fake"'):
         verified(first, "--proof", proof, code=5)
@@ -183,7 +184,8 @@ def damaged_day_file(node: Any, journal: Journal, dir: Path) -> None:
 def without_sessions(cluster: Any, dir: Path) -> None:
     """Also a day without postings, and seals while nodes are down and after a takeover."""
     journal = Journal(cluster["a1"], "plain")
-    journal.create()
+    journal.create("--no-sessions")
+    journal.append(declaration("../x"), declaration("=1+1"))
     journal.cut(0)
     cluster["b2"].kill()
     done = journal.run("day", "seal", DAYS[0], "--close-late")
@@ -201,7 +203,7 @@ def without_sessions(cluster: Any, dir: Path) -> None:
         return bool(done and cluster["c1"].command("takeover", "--confirm", json.loads(plan)["plan_hash"])[0])
 
     wait_for("c1 takes over", taken_over, pause=0.5)
-    (sealed,) = remote.json("day", "seal", DAYS[1])
+    (sealed,) = remote.json("day", "seal", DAYS[1], "--anyway=open-recovery", "--reason", "the city has booked nothing more")
     assert sealed["agreed"] == ["c1"], sealed
     remote.run("pack", "make", DAYS[1], "--out", dir / "plain")
     assert sorted(path.name for path in (dir / "plain/accounts").iterdir()) == ["%2E.%2Fx", "%3D1%2B1"]

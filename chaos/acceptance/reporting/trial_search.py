@@ -19,7 +19,8 @@ class Journal:
         self.name = "sessions" if has_sessions else "labels"
         settings = {"currencies": [{"code": "CNY"}], "business_date": DATES[0], "days": "SESSIONS" if has_sessions else "LABELS"}
         client = cluster.leader().client
-        eventually(lambda: client.ask("CreateJournal", name=self.name, **settings))
+        eventually(lambda: client.ask("CreateJournal", name=self.name, default_class="CITY", **settings))
+        eventually(lambda: client.declare(self.name, ["payer", "busy", "rare"]))
 
     def call(self, node, method, **fields):
         return eventually(lambda: node.client.ask(method, journal=self.name, **fields))

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 from kit import DAY, ROOT, TERCET, Cluster
+from kit.sealed_days import UNSETTLED
 from kit.settlement import Journal, named, pay
 
 SM2 = "openssl dgst -sm3 -sigopt distid:1234567812345678"
@@ -51,12 +52,12 @@ def check(j, folder, digest, key, trust):
 @pytest.mark.long
 def trial(dir):
     with Cluster(dir / "cluster") as cluster:
-        j = Journal(cluster["a1"], dir, "signed", named("A", "B"))
+        j = Journal(cluster["a1"], dir, "signed", named("A", "B"), cap=1_000)
         for key in (("house", "P-256", "sha256"), ("stranger", "P-256", "sha256"), ("sm2", "SM2", "sm3")):
             make_key(j.dir, *key)
         j.append(pay("A", "B", 700))
         j.cut()
-        j.tercet("day", "seal", DAY, "--close-late")
+        day_hash = j.rows("day", "seal", DAY, "--close-late", *UNSETTLED)[0]["day_hash"]
         make = ["pack", "make", DAY, "--out"]
         hsm = ["--sign-command", "openssl dgst -sha256 -sign house/key.pem"]
         ecdsa = ("openssl dgst -sha256", "house", ["--signer", "house/cert.pem"])
@@ -81,7 +82,7 @@ def trial(dir):
             # Tercet cannot check an SM2 signature, so it makes a new one.
             assert all(again[file] == sent[file] for file in sent if not (name == "gm" and file.endswith(".sig")))
             check(j, f"{name}-rtgs", *how)
-        assert shell(j.dir, f"{sys.executable} {ROOT}/node/cli/verify_day.py key") == 0
+        assert shell(j.dir, f"{sys.executable} {ROOT}/node/cli/verify_day.py key --expect {day_hash}") == 0
 
         j.tercet("settle", "final", 1, "--reference", "R", "--expect", "key-rtgs", "--out", "notices", "--sign", "house")
         (j.dir / "notice-at-B").mkdir()

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from kit import Cluster, terminate, wait_for
-from kit.sealed_days import BANKS, DAYS, Journal, payment
+from kit.sealed_days import BANKS, DAYS, UNSETTLED, Journal, bank, payment
 
 
 def covered(lines: list[Any]) -> dict[str, tuple[int, int]]:
@@ -28,7 +28,7 @@ def from_a_day(journal: Journal) -> None:
     journal.append(payment("next", 1, BANKS[1], BANKS[0], 3), payment("late", 0, BANKS[1], BANKS[0], 17, kind="ADJUSTMENT"))
     journal.cut(1)
     assert "not sealed" in journal.run("verify", "--from-day", DAYS[0], code=2).stderr
-    day_hash = journal.json("day", "seal", DAYS[0])[0]["day_hash"]
+    day_hash = journal.json("day", "seal", DAYS[0], *UNSETTLED)[0]["day_hash"]
     head = pay(journal, "third", 2)
     lines = journal.json("verify", "--from-day", DAYS[0], "--day-hash", day_hash)
     assert list(covered(lines).values()) == [(cutoff, head)] * 5 and lines[0]["continues"]["day_hash"] == day_hash, lines
@@ -42,11 +42,13 @@ def trial(dir: Path) -> str:
     file = dir / "verified.json"
     with Cluster(dir / "one") as cluster:
         journal, names = Journal(cluster["a1"], "j"), [node.name for node in cluster]
-        journal.create("--sessions")
+        journal.create()
+        journal.declare(*(bank(name, CNY=-1000) for name in BANKS))
+        declared = len(journal.read())
         resume = lambda *more: covered(journal.json("verify", "--resume", file, *more))
-        assert resume() == dict.fromkeys(names, (0, 0))
+        assert resume() == dict.fromkeys(names, (0, declared))
         first = pay(journal, "first", 0)
-        assert resume() == dict.fromkeys(names, (0, first))
+        assert resume() == dict.fromkeys(names, (declared, first))
         assert resume() == dict.fromkeys(names, (first, first))
         from_a_day(journal)
 

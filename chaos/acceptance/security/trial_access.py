@@ -76,7 +76,7 @@ def matrix(cluster, clients):
 
 def declare(client):
     request = client.type("AppendRequest")(journal="pay-1")
-    request.entries.add(key="cap", kind=9, business_date="2026-01-05", account=dict(account="BANK-B"))
+    request.entries.add(key="cap", kind=9, business_date="2026-01-05", account=dict(account="BANK-C", role="INTERNAL"))
     return client.call("Append", request)
 
 
@@ -84,7 +84,7 @@ def journals_are_hidden(clients):
     """What is not granted is not there."""
     reader, writer = clients["svc/reader"], clients["svc/writer"]
     writer.append("pay-1", ["by-writer"])
-    authors = {stored.entry.key: stored.author for stored in reader.read("pay-1")}
+    authors = {stored.entry.key: stored.author for stored in reader.read_appended("pay-1")}
     assert authors == {"first": "svc/nobody", "by-writer": "svc/writer"}, authors
     names = lambda client: [journal.name for journal in client.ask("ListJournals").journals]
     assert names(reader) == ["pay-1"], names(reader)

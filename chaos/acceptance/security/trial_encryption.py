@@ -90,7 +90,7 @@ class Bank(Cluster):
     def begin(self) -> None:
         self.launch(*self)
         self.whole().registered()
-        eventually(partial(self["a1"].client.create_journal, JOURNAL))
+        eventually(partial(self["a1"].client.create_journal, JOURNAL, accounts=[ACCOUNT]))
 
     def do(self, *verb: Any) -> None:
         wait_for(f"{verb} is done", lambda: self.leader().command(*map(str, verb))[0])
@@ -392,7 +392,7 @@ def takes_part(node: Node) -> None:
 
 
 def books_everywhere(cluster: Bank, entries: int) -> None:
-    eventually(partial(cluster["a1"].client.create_journal, JOURNAL))
+    eventually(partial(cluster["a1"].client.create_journal, JOURNAL, accounts=[ACCOUNT]))
     cluster.append("first", entries)
     cluster.agree()
     cluster.hides()

@@ -5,7 +5,7 @@ entries that are not placed yet. AppendEntries gathers a request in pieces only 
 """
 
 import pytest
-from kit import Client, Cluster, expect_refusal
+from kit import SETUP_SEQS, Client, Cluster, expect_refusal
 
 
 @pytest.mark.patient
@@ -47,5 +47,5 @@ def trial(dir):
         expect_refusal(lambda: append(piece(piece_of=5000), piece(piece_from=3000, piece_of=5000)), "INTERNAL")
         assert [answer.received for answer in append(piece(piece_of=5000), piece(piece_from=1000, piece_of=5000))] == [True] * 2
 
-        assert leader.is_running() and leader.client.append("j", ["two"])[0].seq == 2
+        assert leader.is_running() and leader.client.append("j", ["two"])[0].seq == SETUP_SEQS + 2
         return "64 entries at most, and strangers get nothing"

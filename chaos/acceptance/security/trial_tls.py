@@ -161,7 +161,7 @@ def trial(dir, minutes=1.0):
         garbage_changes_nothing(cluster)
         all_expired(cluster, dir / "first")
         cluster["c1"].says("verify", "--journal", "j")
-        entries = len(cluster["c1"].client.read("j"))
+        entries = len(cluster["c1"].client.read_appended("j"))
         assert entries == load.acknowledged + 1, (entries, load.acknowledged)
         # Last, because the other clients here know only the first authorities.
         new_authorities(cluster)
