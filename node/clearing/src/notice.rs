@@ -46,6 +46,16 @@ notices! {
     // Journals, accounts and payments.
 
     // Import and delivery.
+    NotBooked "not-booked" "It says why import does not book a transaction or a file. The exit code is not 0.",
+    BookedWrongly "booked-wrongly" "It names an entry of an earlier import that contradicts its file. Nothing is booked, and the exit code is 6 until that entry is reversed.",
+    KnownPayment "known-payment" "The transaction was booked before and gets its first answer. Nothing is booked again, and nothing that the journal has kept of it contradicts the file.",
+    PassedOver "passed-over" "Nothing in it is booked or answered. An import exits with 6 if a file there holds complete instructions, and a delivery stops if it needs one.",
+    ReadAsSent "read-as-sent" "The payment has the banks, amount and references that its sender wrote. A branch pays through its head office, a TillTm is only a wish, and text is never calculated.",
+    NotCheckable "not-checkable" "`import --check` books nothing and knows no journal. The import itself decides this, and stops if it is in doubt.",
+    NotSummarised "not-summarised" "The record only saves later work: the next import reads more, or a new outbox writes files again under their old numbers.",
+    DeliveredAsAsked "delivered-as-asked" "The operator has asked for this with --begin, --void-from or --without-originals.",
+    DeliveredForm "delivered-form" "The bank gets every amount and text, only in another form: as a row, or with the envelope that was recorded.",
+    NoBank "no-bank" "The entry credits no bank, as a payment between wallets does, so no bank has a customer to credit.",
 
     // Settlement, sessions and days.
 

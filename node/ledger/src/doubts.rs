@@ -44,6 +44,9 @@ pub enum Doubt {
     IncompleteFile,
     HiddenRows,
     StaleFormulas,
+    HiddenColumns,
+    UnreadSheet,
+    OtherSender,
 }
 
 const NAMES: &[(Doubt, &str)] = &[
@@ -68,6 +71,9 @@ const NAMES: &[(Doubt, &str)] = &[
     (Doubt::IncompleteFile, "incomplete-file"),
     (Doubt::HiddenRows, "hidden-rows"),
     (Doubt::StaleFormulas, "stale-formulas"),
+    (Doubt::HiddenColumns, "hidden-columns"),
+    (Doubt::UnreadSheet, "unread-sheet"),
+    (Doubt::OtherSender, "other-sender"),
 ];
 
 impl Doubt {
