@@ -94,8 +94,7 @@ def verify_pack(folder: Path) -> Pack:
     check(day.magic == b"TCD\1" and sha256(creation) == day.journal, "journal.bin is not the creation record of day.bin")
     check(0 < day.first <= day.cutoff <= day.frozen and sessions == sorted(set(sessions)), "day.bin is malformed")
     chain, leaves, booked, file = day.before, [], 0, Bytes(entries)
-    moved, positions = Counter[tuple[str, str, int]](), Counter[tuple[int, str, str, int]]()
-    has_holds = version == 2
+    moved, positions, has_holds = Counter[tuple[str, str, int]](), Counter[tuple[int, str, str, int]](), version == 2
     holds_file, holds = Bytes((folder / "holds.bin").read_bytes() if has_holds else b""), dict[int, bytes]()
     for seq in range(day.first, day.frozen + 1):
         offset, entry = file.tell(), parse_entry(file.counted(4), file.counted())
@@ -325,11 +324,9 @@ def percent_encoded(name: str, letters: str) -> str:
 
 def verify(pack: Path | None, expect: str | None, previous: Path | None, proof: list[Path]) -> list[str]:
     if pack:
-        day_hash = (now := verify_pack(pack)).hash.hex()
-        check(expect in (None, day_hash), f"the day hash is {day_hash}, not {expect}")
+        check(expect in (None, day_hash := (now := verify_pack(pack)).hash.hex()), f"the day hash is {day_hash}, not {expect}")
         if previous:
-            before = verify_pack(previous)
-            follows = (before.hash, before.day.journal, before.day.cutoff + 1) == (now.day.previous, now.day.journal, now.day.first)
+            follows = ((before := verify_pack(previous)).hash, before.day.journal, before.day.cutoff + 1) == (now.day.previous, now.day.journal, now.day.first)
             check(follows, "the previous pack is not that of the date before")
             closings = Counter({key: row.closing for key, row in before.rows.items()})
             check(closings == Counter({key: row.opening for key, row in now.rows.items()}), "the openings differ")
