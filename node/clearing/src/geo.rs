@@ -20,7 +20,7 @@ use crate::once::{append_as, append_named, booked, is_refused_as};
 const REMOTE_WAIT: Duration = Duration::from_secs(3);
 
 /// How an operator goes on if the remote site does not answer.
-pub const WITHOUT_REMOTE_SITE: &str = "--anyway goes on without the remote site (in a production journal: --anyway=no-remote-site --reason TEXT)";
+pub const WITHOUT_REMOTE_SITE: &str = "--anyway=no-remote-site --reason TEXT goes on without the remote site";
 
 /// Where an entry is known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

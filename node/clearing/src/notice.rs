@@ -58,6 +58,16 @@ notices! {
     NoBank "no-bank" "The entry credits no bank, as a payment between wallets does, so no bank has a customer to credit.",
 
     // Settlement, sessions and days.
+    OneSite "one-site" "After a takeover there is no second site, and the takeover's approvers have decided to go on.",
+    DoneBefore "done-before" "Nothing is booked again, and each transfer keeps its UETR, by which the central bank knows a copy.",
+    DebtNotDue "debt-not-due" "The payee's other debt is not overdue. Once it is, the doubt `payee-owes` stops the pay-out.",
+    CoverRule "cover-rule" "It names a rule by which a cover or a repayment is shared out. The amounts follow that rule.",
+    DebtsBack "debts-back" "A retraction only shows debts that exist. A bank beyond its cap cannot pay until it is within it.",
+    RecordIgnored "record-ignored" "The entry is no operator's record, or an operator has rejected it, so no amount rests on it.",
+    RecordUnchecked "record-unchecked" "Amounts follow the records whose postings agree with them. `settle check` fails for what remains open.",
+    NodeSilent "node-silent" "A majority of the voters has computed the hash that is sealed.",
+    CalendarEnding "calendar-ending" "Every step until then is known. Afterwards the command fails, and the date stays open.",
+    OwnClockOff "own-clock-off" "The time on which most nodes agree is used.",
 
     // Statements, packs and reconciliation.
     NotFinal "not-final" "The date is not frozen or not sealed yet. The output is right as of the seq or for the day hash that it states.",

@@ -1,4 +1,6 @@
-//! Lets a step go on in spite of the doubts that an operator has named. In a production journal, each such doubt gets a waiver first.
+//! Lets a step go on in spite of the doubts that an operator has named. Each such doubt gets a waiver first.
+//!
+//! A journal that is no production journal records waivers, too. But none counts there, so a repetition names its doubts again.
 //!
 //! Invariants: no waiver is appended for a doubt that was not named; a repetition appends none; a dry run appends none.
 
@@ -12,7 +14,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
 
 use crate::context::Journals;
-use crate::failure::{Failure, FailureKind};
+use crate::failure::Failure;
 use crate::once;
 
 /// Maximum number of refusals that are answered with a waiver, for one step.
@@ -23,8 +25,6 @@ const QUOTED_MAX: usize = 2_000;
 /// What an operator has said with `--anyway`.
 #[derive(Debug, Clone, Default)]
 pub struct Overrides {
-    /// Every doubt is overridden. A production journal refuses that.
-    pub all: bool,
     pub doubts: Vec<Doubt>,
     pub reason: String,
 }
@@ -48,28 +48,25 @@ pub async fn waiver(
     Ok(Waiver::Booked)
 }
 
+/// Whether an earlier waiver allows a step.
+async fn is_waived(
+    client: &dyn Journals,
+    journal: &v1::Journal,
+    finding: &Finding,
+) -> Result<bool, ClientError> {
+    Ok(journal.production && waiver(client, journal, finding).await? == Waiver::Booked)
+}
+
 impl Overrides {
     /// For a command that can vouch for these doubts itself.
     #[must_use]
     pub fn vouching(doubts: &[Doubt], reason: &str) -> Self {
-        Self { all: false, doubts: doubts.to_vec(), reason: reason.to_owned() }
+        Self { doubts: doubts.to_vec(), reason: reason.to_owned() }
     }
 
     #[must_use]
     pub fn allows(&self, doubt: Doubt) -> bool {
-        self.all || self.doubts.contains(&doubt)
-    }
-
-    /// Refuses a bare `--anyway` for a production journal.
-    pub fn ensure_specific(&self, journal: &v1::Journal) -> Result<(), Failure> {
-        if !(self.all && journal.production) {
-            return Ok(());
-        }
-        let why = format!(
-            "{} is a production journal, so an override names its doubt and gives a reason: --anyway=DOUBT --reason TEXT. Without --anyway, the command names the doubt",
-            journal.name
-        );
-        Err(Failure::new(FailureKind::Refused, why))
+        self.doubts.contains(&doubt)
     }
 
     /// What has to be waived so that a finding is overridden. None: the operator has not named it.
@@ -77,22 +74,25 @@ impl Overrides {
         finding.wider().into_iter().chain([finding.clone()]).find(|it| self.doubts.contains(&it.doubt))
     }
 
-    /// In a production journal, refuses the first finding that is neither named nor waived already. It appends nothing.
+    /// Refuses the findings that are neither named nor waived already. It appends nothing.
     pub async fn check(
         &self,
         client: &dyn Journals,
         journal: &v1::Journal,
         findings: &[Finding],
     ) -> Result<(), Failure> {
-        self.ensure_specific(journal)?;
         let mut open = Vec::new();
-        for finding in findings.iter().filter(|it| journal.production && self.to_waive(it).is_none()) {
+        for finding in findings.iter().filter(|it| self.to_waive(it).is_none()) {
             if let Some(wider) = finding.wider()
-                && waiver(client, journal, &wider).await? == Waiver::Booked
+                && is_waived(client, journal, &wider).await?
             {
                 continue;
             }
-            if let Waiver::Missing(key) = waiver(client, journal, finding).await? {
+            if !journal.production {
+                let mut refusal = finding.refusal("");
+                refusal.metadata.remove("waiver_key");
+                open.push(Failure::refused(refusal));
+            } else if let Waiver::Missing(key) = waiver(client, journal, finding).await? {
                 open.push(Failure::refused(finding.refusal(&key)));
             }
         }
@@ -100,14 +100,14 @@ impl Overrides {
         open.into_iter().next().map_or(Ok(()), |first| Err(Failure { message, ..first }))
     }
 
-    /// In a production journal, appends the missing waivers of the findings that are named.
+    /// Appends the missing waivers of the findings that are named.
     pub async fn record(
         &self,
         client: &dyn Journals,
         journal: &v1::Journal,
         findings: &[Finding],
     ) -> Result<(), ClientError> {
-        for finding in findings.iter().filter(|_| journal.production) {
+        for finding in findings {
             let Some(finding) = self.to_waive(finding) else { continue };
             let Waiver::Missing(key) = waiver(client, journal, &finding).await? else { continue };
             let payload = json!({
@@ -133,7 +133,7 @@ impl Overrides {
         Ok(())
     }
 
-    /// Whether a step may go on without the remote site. In a production journal the waiver goes first, and an earlier one counts, too.
+    /// Whether a step may go on without the remote site. The waiver goes first, and an earlier one counts, too.
     pub async fn may_stay_in_city(
         &self,
         client: &dyn Journals,
@@ -142,8 +142,7 @@ impl Overrides {
     ) -> Result<bool, ClientError> {
         let finding = without_remote_site(step);
         self.record(client, journal, std::slice::from_ref(&finding)).await?;
-        Ok(self.allows(Doubt::NoRemoteSite)
-            || journal.production && waiver(client, journal, &finding).await? == Waiver::Booked)
+        Ok(self.allows(Doubt::NoRemoteSite) || is_waived(client, journal, &finding).await?)
     }
 
     /// Runs an append, and again after each doubt of the leader that is named.

@@ -69,7 +69,6 @@ impl House<'_> {
                 journal: JOURNAL.into(),
                 session,
                 currencies: vec![currency.into()],
-                anyway: !self.script.is_production,
                 overrides: Overrides::vouching(&[Doubt::NoRemoteSite, Doubt::PayeeInDefault], "forged"),
                 ..Default::default()
             };

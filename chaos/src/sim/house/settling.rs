@@ -65,9 +65,6 @@ impl House<'_> {
 
     /// Adds the override that a refusal asks for: in a production journal, only the doubt that it names. False: there is none to add.
     fn add_override(&self, order: &mut Order, failure: &Failure) -> bool {
-        if !self.script.is_production {
-            return failure.kind == FailureKind::Refused && !std::mem::replace(&mut order.anyway, true);
-        }
         let named = failure.refusal.as_deref().and_then(Finding::behind);
         let Some(finding) = named.filter(|it| !order.overrides.allows(it.doubt)) else { return false };
         order.overrides.doubts.push(finding.doubt);
@@ -252,10 +249,7 @@ impl House<'_> {
     async fn cover(&self, operator: usize, failed: &Transfer, begun_after: u64) -> Result<(), Unmet> {
         let mut covered = self.try_to_cover(operator, failed).await;
         if covered.as_ref().is_err_and(is_settled_already) {
-            let order = Order {
-                anyway: !self.script.is_production,
-                ..self.order(operator, failed.session, Some(&failed.currency))
-            };
+            let order = self.order(operator, failed.session, Some(&failed.currency));
             let reference = format!("RTGS-{}", failed.session);
             let retracted = self.insist(operator, order, async |context, order| {
                 settle::correct(context, order, Stage::Retracted, &reference).await

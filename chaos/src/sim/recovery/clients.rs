@@ -202,7 +202,6 @@ impl Recovery<'_> {
         let order = settle::Order {
             journal: NETTED.into(),
             session: 1,
-            anyway: !self.script.is_production,
             overrides: Overrides::vouching(&[Doubt::NoRemoteSite], "the central bank closes soon"),
             ..Default::default()
         };

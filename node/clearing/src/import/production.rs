@@ -31,7 +31,7 @@ pub(super) fn check_order(order: &Order, journal: &v1::Journal, banks: &Banks) -
             journal.name
         )));
     }
-    order.overrides.ensure_specific(journal)
+    Ok(())
 }
 
 /// The doubts about a table. `incomplete` says why it may be cut short.

@@ -4,6 +4,7 @@
 //! may overlap or be killed.
 
 use tercet_calendar::Calendar;
+use tercet_ledger::doubts::Ending;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
@@ -15,7 +16,7 @@ use crate::failure::{Failure, FailureKind};
 use crate::once::{append, append_named, is_key_used, is_refused_as};
 use crate::overrides::{Doubt, Finding, Overrides};
 
-/// What a calendar vouches for in a production journal. It never waives a recovery.
+/// What a calendar vouches for. It never waives a recovery.
 #[must_use]
 pub fn calendar_waivers() -> Overrides {
     Overrides::vouching(&[Doubt::SkippedDays], "the calendar has no business day in between")
@@ -46,8 +47,7 @@ pub struct Run<'a> {
 }
 
 /// A calendar takes no `--anyway`, so the usual advice does not fit its doubts.
-fn explain(error: ClientError) -> Failure {
-    let mut failure = Failure::from(error);
+fn explain(mut failure: Failure) -> Failure {
     if let Some(finding) = failure.refusal.as_deref().and_then(Finding::behind) {
         let doubt = finding.wider().map_or(finding.doubt, |wider| wider.doubt);
         failure.message = format!(
@@ -90,7 +90,9 @@ impl Run<'_> {
                     self.calendar.validity(),
                     progress.date
                 )));
-            } else if self.dry_run {
+            }
+            self.ensure_undoubted(journal, progress, step, session).await.map_err(explain)?;
+            if self.dry_run {
                 (self.tell)(journal, progress, State::Due)?;
                 progress = progress.after(step);
                 continue;
@@ -108,7 +110,7 @@ impl Run<'_> {
             progress = match taken {
                 Ok(_) => read.max(progress.after(step)),
                 Err(error) if is_overtaken(&error) => read.max(progress),
-                Err(error) => return Err(explain(error)),
+                Err(error) => return Err(explain(error.into())),
             };
             session = open;
         }
@@ -128,6 +130,27 @@ impl Run<'_> {
                 "its business date is {date}, and the calendar is only for {validity}"
             )))
         }
+    }
+
+    /// Raises the leader's doubts where the leader does not: in a dry run, and in a journal that is no production journal.
+    async fn ensure_undoubted(
+        &self,
+        journal: &str,
+        from: Progress,
+        step: Step,
+        session: u32,
+    ) -> Result<(), Failure> {
+        let journal = self.client.get_journal(journal).await?;
+        if journal.production && !self.dry_run {
+            return Ok(());
+        }
+        let ending = match step {
+            Step::Cut(next) => Ending::Cutoff { closing: from.date, next: next.unwrap_or(from.date) },
+            Step::Close(_) => Ending::Session(session),
+        };
+        let mut findings = ending.date_findings(self.now.max(self.until));
+        findings.extend(ending.recovery_finding(&self.client.topology().await?.open_recovery));
+        calendar_waivers().check(self.client, &journal, &findings).await
     }
 
     async fn take(

@@ -151,8 +151,6 @@ impl<'a> Books<'a> {
         houses.sort_by_key(|account| account.declared_seq);
         let journal = client.get_journal(journal).await?;
         let creation_hash = sha256(&journal.creation_record);
-        let overrides = Overrides { all: order.anyway || order.overrides.all, ..order.overrides.clone() };
-        overrides.ensure_specific(&journal)?;
         Ok(Self {
             client,
             host,
@@ -167,7 +165,7 @@ impl<'a> Books<'a> {
             restored_seq,
             names,
             decisions: order.decisions.clone(),
-            overrides,
+            overrides: order.overrides.clone(),
             dry_run: order.dry_run,
             access: OnceCell::new(),
         })

@@ -11,7 +11,7 @@ pub(super) use tercet_proto::v1::settlement_risk::Kind as Cause;
 
 use super::books::Books;
 use crate::context::Host;
-use crate::failure::{Failure, FailureKind};
+use crate::failure::Failure;
 use crate::overrides::{Doubt, Finding};
 
 /// What speaks against a step, for [`Host::advise`].
@@ -145,14 +145,6 @@ pub(super) fn name_step(books: &Books<'_>, what: &str, currency: &str) -> String
 /// Goes on with a warning if all risks are overridden, and refuses otherwise. In a production journal it appends their waivers.
 pub(super) async fn accept(books: &Books<'_>, risks: &[Finding]) -> Result<(), Failure> {
     let Books { client, journal, overrides, .. } = books;
-    let open: Vec<&str> =
-        risks.iter().filter(|risk| !overrides.allows(risk.doubt)).map(|risk| &*risk.message).collect();
-    if !journal.production && !open.is_empty() {
-        return Err(Failure::new(
-            FailureKind::Refused,
-            format!("{}; no instruction is written without --anyway", open.join("; ")),
-        ));
-    }
     overrides.check(*client, journal, risks).await?;
     if !books.dry_run {
         overrides.record(*client, journal, risks).await?;

@@ -23,9 +23,7 @@ pub struct Order {
     pub names_instructing_agent: bool,
     /// The day on which the money moves.
     pub value_date: Option<String>,
-    /// Whether the step goes on in spite of risks, and without the remote site.
-    pub anyway: bool,
-    /// The single doubts in spite of which it goes on.
+    /// The doubts in spite of which it goes on.
     pub overrides: Overrides,
     /// Nothing is appended or written.
     pub dry_run: bool,

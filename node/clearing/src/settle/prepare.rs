@@ -360,12 +360,7 @@ async fn place(
         Some(entry) => append_geo(client, journal, entry, anyway).await?,
         None => {
             record_restore_waiver(books, &step).await?;
-            // With a bare `--anyway`, no default would stop it.
-            let conditions = if books.overrides.all {
-                Vec::new()
-            } else {
-                conditions(books, exposure, currency, &planned)?
-            };
+            let conditions = conditions(books, exposure, currency, &planned)?;
             append_all_geo(
                 client,
                 journal,

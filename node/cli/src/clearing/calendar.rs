@@ -7,12 +7,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_calendar::{Calendar, ENDING_SECONDS};
+use tercet_clearing::Notice;
 use tercet_clearing::schedule::{self, Progress, Run, State, Step};
 
 use super::clock;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::{even_unread, print, warn};
+use crate::common::output::{even_unread, notify, print};
 
 /// Verbs of `tercet calendar`.
 #[derive(Debug, Subcommand)]
@@ -47,7 +48,7 @@ Run it every minute, on as many machines as you like: nothing ends twice. After 
 time is that of most nodes' clocks.
 
 Exit code 0: nothing more is due. 2: the calendar has a fault, or has run out. 3: a journal is missing, its date is ahead of the calendar,
-or it is a production journal and a recovery is open. 6: one of those, after something was done.")]
+or a recovery is open. 6: one of those, after something was done.")]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -93,18 +94,15 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
         return Err(Failure::input(why));
     }
     if (1..ENDING_SECONDS).contains(&calendar.runs_out().saturating_sub(now)) {
-        warn(&format!(
-            "the calendar runs out at {}: add the coming dates",
-            calendar.local(calendar.runs_out())
-        ));
+        notify(
+            Notice::CalendarEnding,
+            &format!(
+                "the calendar runs out at {}: add the coming dates",
+                calendar.local(calendar.runs_out())
+            ),
+        );
     }
-    let is_recovering = !client.topology().await?.open_recovery.is_empty();
     let tell = |journal: &str, from, state: State<'_>| {
-        if is_recovering && !matches!(state, State::Next) {
-            warn(&format!(
-                "{journal}: a recovery is open, so acknowledged payments may be missing that belong before this step; see `tercet recovery status`"
-            ));
-        }
         tell(&calendar, args.json, journal, from, state)
             .map_err(|failure| tercet_clearing::Failure::failed(failure.message))
     };

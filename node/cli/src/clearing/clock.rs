@@ -3,12 +3,13 @@
 //! Invariants: a time counts only if most clocks, and at least two, agree on it; it is never later than what one of them has shown.
 
 use tercet_base::clock::now_us;
+use tercet_clearing::Notice;
 use tercet_ledger::placement::{CLOCK_OFF, CLOCK_WARN};
 use tercet_proto::client::Client;
 use tokio::time::Instant;
 
 use crate::common::exit::Failure;
-use crate::common::output::{printable, utc, warn};
+use crate::common::output::{notify, printable, utc};
 
 /// With fewer nodes' clocks, this machine's has a say. It often is one of theirs.
 const ENOUGH_NODES: usize = 3;
@@ -49,7 +50,10 @@ pub(in crate::clearing) async fn now(client: &Client) -> Result<i64, Failure> {
         )));
     };
     if u128::from(own.abs_diff(now)) > CLOCK_WARN.as_micros() {
-        warn(&format!("this machine's clock shows {}; the cluster's time, {}, is used", utc(own), utc(now)));
+        notify(
+            Notice::OwnClockOff,
+            &format!("this machine's clock shows {}; the cluster's time, {}, is used", utc(own), utc(now)),
+        );
     }
     Ok(now / 1_000_000)
 }

@@ -22,9 +22,10 @@ use crate::common::books::open_late_session;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::once::{self, append, append_named, parse_date, show};
-use crate::common::output::{Column, counted, even_unread, print, printable, table, warn};
+use crate::common::output::{Column, counted, even_unread, notify, print, printable, table};
+use tercet_clearing::Notice;
 use tercet_clearing::ends::{close_entry, cutoff_entry, cutoff_key};
-use tercet_clearing::overrides::Overrides;
+use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_clearing::schedule::{calendar_waivers, date_of};
 use tercet_ledger::doubts::Ending;
 
@@ -157,7 +158,7 @@ pub(crate) async fn day(command: DayCommand) -> Result<(), Failure> {
         outlooks.push(cut_outlook(&client, journal, &args, earlier.as_ref(), timed.as_ref()).await?);
         planned.push((journal.as_str(), earlier));
     }
-    args.care.weigh(&client, outlooks, timed.is_some(), args.json).await?;
+    args.care.weigh(&client, outlooks, args.json).await?;
     if args.care.dry_run {
         return Ok(());
     }
@@ -180,7 +181,7 @@ pub(crate) async fn day(command: DayCommand) -> Result<(), Failure> {
             &format!("{name}: {closing} has ended, {next} {state} by seq {}", receipt.seq),
         ))?;
         if open != *next {
-            warn(&format!("{name}: later cut-offs have made {open} its business date"));
+            notify(Notice::DoneBefore, &format!("{name}: later cut-offs have made {open} its business date"));
         }
     }
     Ok(())
@@ -246,9 +247,11 @@ async fn cut_outlook<'a>(
         return Ok(Outlook { journal, effects: vec![effect], ..Outlook::default() });
     }
     let step = Ending::Cutoff { closing: date_of(closing)?, next: date_of(next)? };
-    let (findings, doubts) = match timed {
+    let (findings, off_calendar) = match timed {
         Some((calendar, now)) => {
-            (Vec::new(), doubts::of_cut(date_of(closing)?, date_of(next)?, calendar, *now))
+            // The calendar vouches for the days in between.
+            let findings = step.date_findings(*now).into_iter().filter(|it| it.doubt != Doubt::SkippedDays);
+            (findings.collect(), doubts::of_cut(date_of(closing)?, date_of(next)?, calendar, *now))
         }
         None => (step.date_findings(tercet_base::clock::now_s()), Vec::new()),
     };
@@ -259,7 +262,7 @@ async fn cut_outlook<'a>(
         effects.push(ending(&client.session(journal, 0).await?));
         effects.extend(open_late_session(client, journal).await?.as_ref().map(ending));
     }
-    Ok(Outlook { journal, effects, endings: vec![step], findings, doubts })
+    Ok(Outlook { journal, effects, endings: vec![step], findings, off_calendar })
 }
 
 /// Cuts one journal off.
@@ -312,11 +315,11 @@ async fn close(args: CloseArgs) -> Result<(), Failure> {
             .effects
             .push(format!("session {number} has ended by seq {seq}, so nothing would be appended"));
     } else if !session.closed {
-        outlook.doubts = doubts::of_close(&client, &journal, &session, timed.as_ref()).await?;
+        outlook.off_calendar = doubts::of_close(&client, &journal, &session, timed.as_ref()).await?;
         outlook.effects.push(ending(&session));
         outlook.endings.push(Ending::Session(number));
     }
-    care.weigh(&client, vec![outlook], timed.is_some(), json).await?;
+    care.weigh(&client, vec![outlook], json).await?;
     if care.dry_run {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::json;
 pub use tercet_clearing::settle::Reached;
-use tercet_clearing::settle::{self as steps, AfterRestore, Corrected, Order};
+use tercet_clearing::settle::{self as steps, Corrected, Order};
 use tercet_proto::client::Client;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -132,18 +132,12 @@ pub(crate) struct CorrectArgs {
     anyway: AnywayArgs,
 }
 
-/// Prepares a closed session in all its currencies, without writing instructions. After a restore, `anyway` says that none were sent.
+/// Prepares a closed session in all its currencies, without writing instructions.
 ///
 /// # Errors
 /// As `tercet settle prepare`.
-pub async fn prepare_session(
-    client: &Client,
-    journal: &str,
-    session: u32,
-    anyway: bool,
-) -> Result<Vec<Reached>, Failure> {
-    let after_restore = AfterRestore { none_sent: anyway, ..AfterRestore::default() };
-    let order = Order { journal: journal.to_owned(), session, anyway, after_restore, ..Order::default() };
+pub async fn prepare_session(client: &Client, journal: &str, session: u32) -> Result<Vec<Reached>, Failure> {
+    let order = Order { journal: journal.to_owned(), session, ..Order::default() };
     Ok(Box::pin(steps::prepare(context(client), &order)).await?)
 }
 

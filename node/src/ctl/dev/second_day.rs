@@ -40,7 +40,7 @@ fn declaration() -> v1::Entry {
 async fn prepare(client: &Client) -> Result<(), Failure> {
     match prepare_session_for(client, JOURNAL, SESSION, NEXT_DATE).await {
         Err(failure) if failure.exit == Exit::Refused => {
-            prepare_session(client, JOURNAL, SESSION, false).await.map(drop)
+            prepare_session(client, JOURNAL, SESSION).await.map(drop)
         }
         prepared => prepared.map(drop),
     }

@@ -1,7 +1,6 @@
 //! What is implausible about ending a session, cutting a date off or sealing it, none of which can be undone.
 //!
-//! Invariants: doubts are named before anything is appended; they stop a command only in a production journal, or if a flag asks for that;
-//! what was done before raises none.
+//! Invariants: doubts are named before anything is appended; what was done before raises none.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -15,13 +14,14 @@ use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
 
+use tercet_clearing::Notice;
 use tercet_clearing::schedule::{self, Progress, Step};
 
 use crate::clearing::clock;
 use crate::common::advice::advised;
 use crate::common::anyway::AnywayArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{print, printable, warn};
+use crate::common::output::{notify, print, printable};
 
 /// A step may come so long before its time.
 const EARLY_SECONDS: i64 = 120;
@@ -32,9 +32,6 @@ pub(super) struct CareArgs {
     /// Says what would happen and what is implausible, and appends nothing
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Refuses what is implausible, instead of warning of it. A production journal always does, except for an empty session
-    #[arg(long)]
-    strict: bool,
     #[command(flatten)]
     pub(super) anyway: AnywayArgs,
 }
@@ -68,36 +65,35 @@ pub(super) struct Outlook<'a> {
     pub(super) journal: &'a str,
     pub(super) effects: Vec<String>,
     pub(super) endings: Vec<Ending>,
-    /// What a production journal refuses, beside an open recovery.
+    /// The doubts, beside an open recovery.
     pub(super) findings: Vec<Finding>,
-    /// What only `--strict` or `--calendar` refuses.
-    pub(super) doubts: Vec<String>,
+    /// What `--calendar` refuses.
+    pub(super) off_calendar: Vec<String>,
+}
+
+fn describe(finding: &Finding) -> String {
+    advised(&finding.message, &finding.refusal(""))
 }
 
 impl CareArgs {
     /// Names the doubts, and in a dry run the effects. If the step may go on, it appends the waivers.
     ///
     /// # Errors
-    /// Exit code 3 for a doubt in a production journal, with `--strict`, or with a calendar.
+    /// Exit code 3 for a doubt that is not overridden, and for a step that the calendar does not have.
     pub(super) async fn weigh(
         &self,
         client: &Client,
         outlooks: Vec<Outlook<'_>>,
-        has_calendar: bool,
         json: bool,
     ) -> Result<(), Failure> {
         let overrides = self.anyway.given()?;
         let recovery = client.topology().await?.open_recovery;
-        let mut warnings = Vec::new();
-        let mut is_doubted = false;
-        let mut checked = Vec::new();
-        for Outlook { journal, effects, endings, mut findings, mut doubts } in outlooks {
+        let (mut objections, mut checked) = (Vec::new(), Vec::new());
+        for Outlook { journal, effects, endings, mut findings, off_calendar } in outlooks {
             let settings = client.get_journal(journal, v1::Consistency::Linearizable).await?;
-            let is_open =
-                |finding: &Finding| !settings.production && !overrides.doubts.contains(&finding.doubt);
-            is_doubted |= !doubts.is_empty() || findings.iter().any(is_open);
             findings.extend(endings.iter().filter_map(|ending| ending.recovery_finding(&recovery)));
-            doubts.extend(findings.iter().map(|finding| advised(&finding.message, &finding.refusal(""))));
+            let doubts: Vec<String> =
+                off_calendar.iter().cloned().chain(findings.iter().map(describe)).collect();
             let name = printable(journal);
             if self.dry_run && json {
                 let told =
@@ -106,22 +102,28 @@ impl CareArgs {
             } else if self.dry_run {
                 effects.iter().try_for_each(|effect| print(&format!("{name}: {effect}")))?;
             }
-            warnings.extend(doubts.iter().map(|doubt| format!("{name}: implausible: {doubt}")));
+            objections.extend(off_calendar.iter().map(|doubt| format!("{name}: implausible: {doubt}")));
             overrides
                 .check(client, &settings, &findings)
                 .await
                 .map_err(|failure| Failure::from(failure).while_doing(&name))?;
             checked.push((settings, findings));
         }
-        if is_doubted && (self.strict || has_calendar) {
-            let flag = if has_calendar { "--calendar" } else { "--strict" };
+        if !objections.is_empty() {
             let message =
-                format!("{}\nnothing was done; if it is meant, leave {flag} out", warnings.join("\n"));
+                format!("{}\nnothing was done; if it is meant, leave --calendar out", objections.join("\n"));
             return Err(Failure::new(Exit::Refused, message));
         }
-        warnings.iter().for_each(|doubt| warn(doubt));
-        for (settings, findings) in checked.iter().filter(|_| !self.dry_run) {
-            overrides.record(client, settings, findings).await?;
+        for (settings, findings) in &checked {
+            if !self.dry_run {
+                overrides.record(client, settings, findings).await?;
+            }
+            for finding in findings {
+                notify(
+                    Notice::Overridden,
+                    &format!("{}: implausible: {}", printable(&settings.name), describe(finding)),
+                );
+            }
         }
         Ok(())
     }
@@ -149,7 +151,7 @@ pub(super) fn of_cut(
     doubts.into_iter().flatten().collect()
 }
 
-/// The doubts about closing a session that is open.
+/// What a calendar says against closing a session that is open.
 pub(super) async fn of_close(
     client: &Client,
     journal: &str,
@@ -159,12 +161,7 @@ pub(super) async fn of_close(
     let number = session.number;
     let doubt = match timed {
         _ if session.round == 0 => None,
-        None if session.entries > 0
-            || client.get_journal(journal, v1::Consistency::Linearizable).await?.production =>
-        {
-            None
-        }
-        None => Some(format!("session {number} is empty: was the one before it meant?")),
+        None => None,
         Some((calendar, now)) => match Progress::read(client, journal, calendar).await?.0.next(calendar) {
             (Step::Cut(_), _) => {
                 Some(format!("session {number} is the last of its date, and the cut-off ends it"))

@@ -25,10 +25,11 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{day_of, progress};
 use crate::common::once::{self, append, append_named, is_refused_as, parse_date};
-use crate::common::output::{counted, hex, print, warn};
+use crate::common::output::{counted, hex, notify, print};
+use tercet_clearing::Notice;
 use tercet_clearing::ends::close_entry;
 use tercet_clearing::geo::{Reach, WITHOUT_REMOTE_SITE, append_geo};
-use tercet_clearing::overrides::Overrides;
+use tercet_clearing::overrides::{Doubt, Finding, Overrides};
 use tercet_ledger::doubts::Ending;
 use tercet_ledger::records::PACK_WITH_HOLDS;
 
@@ -131,7 +132,7 @@ pub(crate) async fn seal(args: SealArgs) -> Result<(), Failure> {
     let (client, progress, wait) = (&endpoint.connect()?, &progress(*json), Duration::from_secs(*wait));
     let sealing =
         Sealing { client, journal, close_late: *close_late, overrides: care.anyway.given()?, wait, progress };
-    care.weigh(client, vec![Box::pin(sealing.outlook(date)).await?], false, *json).await?;
+    care.weigh(client, vec![Box::pin(sealing.outlook(date)).await?], *json).await?;
     if care.dry_run {
         return Ok(());
     }
@@ -258,10 +259,10 @@ impl Sealing<'_> {
         let asked = members.ask(self.client, &request, self.wait, self.progress).await;
         let Agreement { record, agreed, different, silent } = asked?;
         let date = record.date;
-        for (node, hash) in &different {
-            warn(&format!("{node} computes another day hash for {date}, {hash}: run `tercet verify`"));
+        self.accept_minority(date, &different).await?;
+        for (node, why) in &silent {
+            notify(Notice::NodeSilent, &format!("{node} gives no day hash for {date}: {why}"));
         }
-        silent.iter().for_each(|(node, why)| warn(&format!("{node} gives no day hash for {date}: {why}")));
         let (receipt, reach) = match self.place(&record, day.seal_seq).await {
             // Somebody else may have just sealed it under another key.
             Err(failure)
@@ -280,8 +281,13 @@ impl Sealing<'_> {
         );
         match reach {
             Reach::EverySite => {}
-            Reach::Alone => warn(&format!("after the takeover, the seal of {date} is in one site only")),
-            Reach::CityOnly if self.may_stay_in_city(date).await? => warn(&format!("{date}: {risk}")),
+            Reach::Alone => notify(
+                Notice::OneSite,
+                &format!("after the takeover, the seal of {date} is in one site only"),
+            ),
+            Reach::CityOnly if self.may_stay_in_city(date).await? => {
+                notify(Notice::Overridden, &format!("{date}: {risk}"))
+            }
             Reach::CityOnly => {
                 let advice = format!("repeat the command when that site is back; {WITHOUT_REMOTE_SITE}");
                 return Err(Failure::new(Exit::Refused, format!("{risk}; {advice}")));
@@ -290,6 +296,28 @@ impl Sealing<'_> {
         let names = |nodes: Vec<(String, String)>| nodes.into_iter().map(|(name, _)| name).collect();
         let (different, silent) = (names(different), names(silent));
         Ok(Sealed { record, seq: receipt.seq, replayed: receipt.replayed, agreed, different, silent })
+    }
+
+    /// Refuses a date for which some nodes compute another hash than the majority, unless that is overridden.
+    async fn accept_minority(
+        &self,
+        date: BusinessDate,
+        different: &[(String, String)],
+    ) -> Result<(), Failure> {
+        if different.is_empty() {
+            return Ok(());
+        }
+        let told = different
+            .iter()
+            .map(|(node, hash)| format!("{node} computes another day hash for {date}, {hash}"));
+        let message = format!("{}: run `tercet verify`", told.collect::<Vec<_>>().join("; "));
+        let findings =
+            [Finding { doubt: Doubt::HashDiffers, subject: Ending::Seal(date).to_string(), message }];
+        let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
+        self.overrides.check(self.client, &journal, &findings).await?;
+        self.overrides.record(self.client, &journal, &findings).await?;
+        notify(Notice::Overridden, &findings[0].message);
+        Ok(())
     }
 
     /// Appends the seal, or sends the one with `seal_seq` again for its receipt.

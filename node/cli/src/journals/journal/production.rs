@@ -19,7 +19,7 @@ const ADVICE: &str =
 
 pub(super) fn overrides(anyway: &AnywayArgs, is_production: bool) -> Result<Overrides, Failure> {
     let given = anyway.given()?;
-    if given.all || given.doubts.iter().any(|doubt| !is_production || *doubt != Doubt::NoRemoteSite) {
+    if given.doubts.iter().any(|doubt| !is_production || *doubt != Doubt::NoRemoteSite) {
         return Err(Failure::input(
             "an amendment has only one override: --production --anyway=no-remote-site --reason TEXT",
         ));
