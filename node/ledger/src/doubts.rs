@@ -7,7 +7,8 @@
 use std::fmt;
 
 use tercet_base::hex;
-use tercet_calendar::{days_between, has_begun};
+use tercet_calendar::days_between;
+pub use tercet_calendar::has_begun;
 use tercet_proto::canonical::{BusinessDate, sha256};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};

@@ -52,6 +52,7 @@ mod claim_shortcuts;
 mod clearing;
 mod command;
 mod conditions;
+mod convert;
 mod day_builder;
 mod day_file;
 mod days;
@@ -96,7 +97,9 @@ mod timed_holds;
 mod timeouts;
 mod turn;
 mod unplaced;
+mod wallets;
 mod wording;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -272,6 +275,8 @@ pub struct Ledger {
     failed: bool,
     /// How many DAY_SEAL entries were applied since this state was made or restored.
     seals_applied: u64,
+    /// The log index at which a class was raised last, since the ledger was opened.
+    class_raised_at: u64,
 }
 
 /// The effect of a proposal on one journal so far.
@@ -326,6 +331,7 @@ impl Ledger {
             bytes_since_checkpoint: 0,
             failed: false,
             seals_applied: 0,
+            class_raised_at: 0,
         }
     }
 
@@ -473,7 +479,7 @@ impl Ledger {
             batch.missed.push((append.journal(), number));
             return Ok(Outcome::Refused(journal_not_found(append.journal())));
         };
-        let class = Class::of_request(append.class(), journal.class());
+        let class = Class::of_request(append.class(), journal.classes().at(batch.log_index));
         let (log_index, now_us) = (batch.log_index, self.recorded_at_us);
         let regime = &mut self.regime;
         let touched = batch.touch(at, journal.head);
@@ -490,6 +496,7 @@ impl Ledger {
         let applied = append::append(journal, &mut self.keys, request, (log_index, now_us), admit)?;
         self.accounts = others + journal.account_count();
         self.seals_applied += u64::from(journal.last_sealed() != last_seal);
+        self.class_raised_at = self.class_raised_at.max(journal.classes().geo_after.unwrap_or(0));
         let declined = match applied {
             Ok(appended) => {
                 self.odd_names.note_append(journal, entries, &appended.entries, balances_before);
@@ -694,6 +701,12 @@ impl Ledger {
         self.by_name.insert(name.clone(), self.journals.len());
         self.journals.push(journal);
         name
+    }
+
+    /// A number that changes whenever an amendment raises a journal's class.
+    #[must_use]
+    pub const fn class_raised_at(&self) -> u64 {
+        self.class_raised_at
     }
 
     /// The group's number.

@@ -21,6 +21,7 @@ mod contact;
 mod electorate;
 mod exposure;
 mod gate;
+mod journal_class;
 mod lag;
 mod leadership;
 mod links;
@@ -49,6 +50,7 @@ pub use exposure::{Exposure, Missing, Now, exposure};
 pub use gate::{
     Gate, GoneBack, Lacking, LogEnd, Moment, ProofPart, Release, Released, Remembered, TermStart,
 };
+pub use journal_class::JournalClass;
 pub use lag::Lag;
 pub use leadership::{Candidate, LeadershipPolicy, better_leader, refuge};
 pub use links::electable;

@@ -34,6 +34,7 @@ mod build_days;
 mod build_search;
 mod burst;
 pub mod compare;
+mod convert;
 pub mod copy;
 pub(crate) mod cursor;
 pub(crate) mod days;
@@ -287,6 +288,7 @@ impl Replica {
             tasks.push(Box::pin(compare::compare(self.clone(), group)));
             tasks.push(Box::pin(leadership::keep(self.clone(), group)));
             tasks.push(Box::pin(hold_timeouts::run(self.clone(), group)));
+            tasks.push(Box::pin(convert::run(self.clone(), group)));
             tasks.push(Box::pin(regime::report(self.clone(), group)));
         }
         tasks

@@ -95,21 +95,13 @@ impl JournalRules {
         let accounts = known::<AccountsRule>(request.accounts, "accounts")?;
         let rolls_late = known::<LateRule>(request.late, "late")? == LateRule::Roll;
         let days = known::<DaysRule>(request.days, "days")?;
-        let is_production = accounts == AccountsRule::DeclaredForProduction;
-        if request.production && !is_production {
-            let message = "a production journal needs DECLARED_FOR_PRODUCTION, which a node that would ignore `production` refuses";
-            return Err(Refusal::new(Reason::RequestMalformed, "accounts", message));
-        }
-        if is_production && days == DaysRule::Labels {
-            return Err(Refusal::new(Reason::RequestMalformed, "days", "a production journal has sessions"));
-        }
         let rules = Self {
-            declared_accounts: is_production || accounts == AccountsRule::Declared,
+            declared_accounts: accounts != AccountsRule::Free,
             rolls_late,
-            has_sessions: is_production || days == DaysRule::Sessions,
+            has_sessions: days != DaysRule::Labels,
         };
         if rules.rolls_late && !rules.has_sessions {
-            let message = "only a journal with days = SESSIONS can roll late payments";
+            let message = "only a journal with sessions can roll late payments";
             return Err(Refusal::new(Reason::RequestMalformed, "late", message));
         }
         Ok(rules)
@@ -165,7 +157,7 @@ fn is_journal_name(name: &str) -> bool {
 }
 
 impl JournalSettings {
-    /// Validates a client's request.
+    /// Validates a client's request. What it leaves unspecified is as in a new journal.
     ///
     /// # Errors
     /// A [`Refusal`] that names the field: the name (also if it belongs to the system), currencies, class, business date.
@@ -177,8 +169,8 @@ impl JournalSettings {
         }
         let currencies = check_currencies(&request.currencies)?;
         let class = match DurabilityClass::try_from(request.default_class) {
-            Ok(DurabilityClass::Unspecified | DurabilityClass::City) => DurabilityClass::City,
-            Ok(DurabilityClass::Geo) => DurabilityClass::Geo,
+            Ok(DurabilityClass::City) => DurabilityClass::City,
+            Ok(DurabilityClass::Unspecified | DurabilityClass::Geo) => DurabilityClass::Geo,
             Err(_) => {
                 let message = format!("{} is no durability class", request.default_class);
                 return Err(Refusal::new(Reason::ClassInvalid, "default_class", message));

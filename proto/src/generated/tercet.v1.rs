@@ -568,7 +568,7 @@ pub struct Amendment {
     /// With all_rules: the accounts that have no floor stay without one in the journal's present currencies. Otherwise they get the floor 0.
     #[prost(bool, tag = "10")]
     pub keeps_unlimited: bool,
-    /// GEO raises the journal's class, for good. No other value can be set.
+    /// GEO raises the class of a journal with every rule, for good. No other value can be set.
     #[prost(enumeration = "DurabilityClass", tag = "11")]
     pub default_class: i32,
 }
@@ -1472,7 +1472,7 @@ pub struct CreateJournalRequest {
     pub plain_names: bool,
     #[prost(bool, tag = "9")]
     pub production: bool,
-    /// Only for salvage, while a recovery is open: creates a lost journal of an earlier release with the rules that it began with.
+    /// Only for salvage, after a takeover or a restore: creates a lost journal of an earlier release with the rules that it began with.
     #[prost(bool, tag = "10")]
     pub salvaged: bool,
 }

@@ -1,6 +1,6 @@
 //! The accounts of one journal that ACCOUNT entries have declared: whose they are, their status and their limits.
 //!
-//! Invariants: an account's side, role and participant never change; no account is ever removed; participants are numbered from 1 in an order
+//! Invariants: an account's side, role and participant never change once it has a role; no account is ever removed; participants are numbered from 1 in an order
 //! that nothing depends on.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
 use tercet_proto::canonical::{AccountLimit, AccountRuleView, CurrencySpec, Reader, Refused};
-use tercet_proto::limits::MAX_PARTICIPANTS;
+use tercet_proto::limits::{MAX_PARTICIPANTS, NO_CEILING, NO_FLOOR};
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -17,6 +17,7 @@ use tercet_proto::v1::posting::Side;
 
 use super::balances::Terms;
 use super::store::{self, LedgerError};
+use crate::floors::DefaultFloors;
 use crate::payment::Purpose;
 use crate::records::{self, Aliases, FeeAccounts, ReservedAccounts};
 
@@ -24,8 +25,11 @@ use crate::records::{self, Aliases, FeeAccounts, ReservedAccounts};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
     normal_side: Side,
+    /// Unspecified: it was opened by a posting, before its journal was converted.
     role: Role,
     status: Status,
+    /// The last status that a clearing operator has given a CUSTOMER account. Writers cannot lift it.
+    operators_status: Status,
     participant: u32,
     /// By currency.
     limits: Vec<AccountLimit>,
@@ -36,30 +40,47 @@ pub struct Account {
 }
 
 impl Account {
-    /// What restricts its balance in a currency.
-    pub(super) fn terms(&self, currency: [u8; 3], default_floor: Option<i64>) -> Terms {
-        let mut terms = Terms::default();
-        self.renew(&mut terms, currency, default_floor);
-        terms
+    /// An account that has balances when the amendment `seq` converts its journal, and was never declared.
+    pub(super) const fn without_role(seq: u64) -> Self {
+        Self {
+            normal_side: Side::Credit,
+            role: Role::Unspecified,
+            status: Status::Open,
+            operators_status: Status::Unspecified,
+            participant: 0,
+            limits: Vec::new(),
+            declared_seq: seq,
+            changed_seq: seq,
+        }
     }
 
-    fn limit(&self, currency: [u8; 3]) -> AccountLimit {
+    pub(super) fn limit(&self, currency: [u8; 3]) -> AccountLimit {
         self.limits.iter().find(|limit| limit.currency == currency).copied().unwrap_or_default()
     }
 
-    /// Whether a bank could pay from it without limit, unless the journal has a default floor.
-    pub(super) fn lacks_floor(&self, currency: [u8; 3]) -> bool {
-        self.role == Role::Position && !self.is_closed() && self.limit(currency).floor.is_none()
+    /// Replaces both its limits in a currency.
+    pub(super) fn set_limit(&mut self, limit: AccountLimit) {
+        self.limits.retain(|known| known.currency != limit.currency);
+        if limit.floor.is_some() || limit.ceiling.is_some() {
+            self.limits.push(limit);
+        }
+        self.limits.sort_unstable_by_key(|limit| limit.currency);
     }
 
-    /// Changes what restricts its balance in a currency, but not what is held there.
-    pub(super) fn renew(&self, terms: &mut Terms, currency: [u8; 3], default_floor: Option<i64>) {
-        terms.status = self.status;
-        terms.limit = self.limit(currency);
-        if self.lacks_floor(currency) {
-            terms.limit.floor = default_floor;
-        }
-        terms.participant = if self.role == Role::Position { self.participant } else { 0 };
+    /// Its limits in a currency after a change that keeps what it does not name.
+    fn merged(&self, change: AccountLimit) -> AccountLimit {
+        let known = self.limit(change.currency);
+        let ceiling = change.ceiling.or(known.ceiling).filter(|ceiling| *ceiling != NO_CEILING);
+        AccountLimit { floor: change.floor.or(known.floor), ceiling, ..change }
+    }
+
+    /// Whether it can be used, and nobody has set its floor in a currency.
+    pub(super) fn lacks_floor(&self, currency: [u8; 3]) -> bool {
+        !self.is_closed() && self.limit(currency).floor.is_none()
+    }
+
+    pub(super) const fn operators_status(&self) -> Status {
+        self.operators_status
     }
 
     pub(super) const fn role(&self) -> Role {
@@ -75,8 +96,7 @@ impl Account {
 /// The declared accounts of a journal.
 pub(super) struct Accounts {
     by_name: BTreeMap<Box<str>, Account>,
-    /// The floor of a POSITION account that has none of its own.
-    pub(super) default_floor: Option<i64>,
+    pub(super) default_floors: DefaultFloors,
     /// Their names by number. Number 0 is nobody.
     participants: Vec<Arc<str>>,
     numbers: BTreeMap<Arc<str>, u32>,
@@ -104,7 +124,7 @@ impl Default for Accounts {
     fn default() -> Self {
         Self {
             by_name: BTreeMap::new(),
-            default_floor: None,
+            default_floors: DefaultFloors::None,
             participants: vec!["".into()],
             numbers: BTreeMap::new(),
             changed: BTreeSet::new(),
@@ -127,6 +147,31 @@ impl Accounts {
     /// A declared account.
     pub(super) fn get(&self, name: &str) -> Option<&Account> {
         self.by_name.get(name)
+    }
+
+    const fn has_all_rules(&self) -> bool {
+        matches!(self.default_floors, DefaultFloors::All)
+    }
+
+    /// What restricts the balance of a declared account in a currency.
+    pub(super) fn terms(&self, name: &str, currency: [u8; 3]) -> Option<Terms> {
+        let mut terms = Terms::default();
+        self.renew(&mut terms, (name, self.get(name)?), currency);
+        Some(terms)
+    }
+
+    /// Changes what restricts an account's balance in a currency, but not what is held there.
+    pub(super) fn renew(&self, terms: &mut Terms, (name, account): (&str, &Account), currency: [u8; 3]) {
+        terms.status = account.status;
+        terms.role = account.role;
+        terms.limit = account.limit(currency);
+        if account.lacks_floor(currency)
+            && self.default_floors.cover(name, account.role, self.participant_of(account))
+        {
+            terms.limit.floor = Some(0);
+        }
+        terms.limit.floor = terms.limit.floor.filter(|floor| *floor != NO_FLOOR || !self.has_all_rules());
+        terms.participant = if account.role == Role::Position { account.participant } else { 0 };
     }
 
     /// The name of a participant. Empty: nobody.
@@ -173,6 +218,7 @@ impl Accounts {
         rule: &AccountRuleView<'_>,
         currencies: &[CurrencySpec],
         (seq, is_counted): (u64, bool),
+        is_by_writer: bool,
     ) -> Result<Account, Refused> {
         if rule.limits().any(|limit| currencies.iter().all(|known| known.code != limit.currency)) {
             return Err(Refused::new(Reason::CurrencyUnknown));
@@ -183,32 +229,28 @@ impl Accounts {
         if self.conflict(rule, is_counted).is_some() {
             return Err(Refused::new(Reason::AccountConflict));
         }
-        let mut account = match self.by_name.get(rule.account) {
-            Some(known) => known.clone(),
-            None => Account {
-                normal_side: if rule.normal_side == Side::Unspecified {
-                    Side::Credit
-                } else {
-                    rule.normal_side
-                },
-                role: rule.role,
-                status: Status::Open,
-                participant: self.number(rule.participant).ok_or(Refused::new(Reason::AccountConflict))?,
-                limits: Vec::new(),
-                declared_seq: seq,
-                changed_seq: seq,
-            },
-        };
-        if rule.status != Status::Unspecified {
-            account.status = rule.status;
-        }
-        for limit in rule.limits() {
-            account.limits.retain(|known| known.currency != limit.currency);
-            if limit.floor.is_some() || limit.ceiling.is_some() {
-                account.limits.push(limit);
+        let mut account = self.by_name.get(rule.account).cloned().unwrap_or(Account::without_role(seq));
+        if rule.role != Role::Unspecified {
+            // The conversion has lifted these floors, and not whoever chooses the role.
+            for limit in std::mem::take(&mut account.limits) {
+                account.set_limit(AccountLimit { floor: limit.floor.filter(|it| *it != NO_FLOOR), ..limit });
+            }
+            account.participant =
+                self.number(rule.participant).ok_or(Refused::new(Reason::AccountConflict))?;
+            (account.role, account.declared_seq) = (rule.role, seq);
+            if rule.normal_side != Side::Unspecified {
+                account.normal_side = rule.normal_side;
             }
         }
-        account.limits.sort_unstable_by_key(|limit| limit.currency);
+        if rule.status != Status::Unspecified {
+            account.status = rule.status;
+            if account.role == Role::Customer && !is_by_writer {
+                account.operators_status = rule.status;
+            }
+        }
+        for limit in rule.limits() {
+            account.set_limit(if self.has_all_rules() { account.merged(limit) } else { limit });
+        }
         account.changed_seq = seq;
         Ok(account)
     }
@@ -220,7 +262,13 @@ impl Accounts {
         is_counted: bool,
     ) -> Option<(&'static str, String)> {
         let is_position = rule.role == Role::Position;
-        let Some(known) = self.by_name.get(rule.account) else {
+        let known = self.by_name.get(rule.account);
+        if let Some(why) = known.and_then(|known| self.limits_conflict(known, rule)) {
+            return Some(("limits", why));
+        }
+        let is_declared =
+            |known: &&Account| known.role != Role::Unspecified || rule.role == Role::Unspecified;
+        let Some(known) = known.filter(is_declared) else {
             let is_full =
                 !self.numbers.contains_key(rule.participant) && self.participants.len() > MAX_PARTICIPANTS;
             return match rule.participant {
@@ -248,6 +296,22 @@ impl Accounts {
         }
         let differs = !rule.participant.is_empty() && rule.participant != participant;
         differs.then(|| ("participant", format!("it is {} for ever", quote(participant))))
+    }
+
+    /// Why a change of limits does not fit those that stay.
+    fn limits_conflict(&self, known: &Account, rule: &AccountRuleView<'_>) -> Option<String> {
+        rule.limits().filter(|_| self.has_all_rules()).find_map(|change| {
+            let code = change.currency.escape_ascii();
+            let AccountLimit { floor, ceiling, .. } = known.merged(change);
+            // Its sender may have meant to withdraw a cap.
+            if change.floor.is_none() && change.ceiling.is_none() && (floor.is_some() || ceiling.is_some()) {
+                return Some(format!(
+                    "the limit in {code} names neither a floor nor a ceiling, and absent ones stay"
+                ));
+            }
+            let is_crossed = floor.zip(ceiling).is_some_and(|(floor, ceiling)| floor > ceiling);
+            is_crossed.then(|| format!("the floor in {code} would be above the ceiling"))
+        })
     }
 
     /// The number of a participant, who may be new. None: there are as many as there may be.
@@ -334,7 +398,8 @@ impl Accounts {
     pub(super) fn fees(&self) -> &FeeAccounts {
         self.fees.get_or_init(|| {
             let mut fees = FeeAccounts::default();
-            self.beginning_with(records::FEES).for_each(|(name, _)| fees.observe(name));
+            let declared = self.beginning_with(records::FEES).filter(|(_, it)| it.role != Role::Unspecified);
+            declared.for_each(|(name, _)| fees.observe(name));
             fees
         })
     }
@@ -413,7 +478,7 @@ impl Accounts {
         self.by_name.iter().map(|(name, account)| (&**name, self.encode(name, account)))
     }
 
-    /// Declared and changed seq u64 each, then the account rule as in the client part.
+    /// Declared and changed seq u64 each, then the account rule as in the client part, then the operator's status u8 if there is one.
     fn encode(&self, name: &str, account: &Account) -> Vec<u8> {
         let mut value = Vec::with_capacity(128);
         value.extend_from_slice(&account.declared_seq.to_le_bytes());
@@ -424,19 +489,26 @@ impl Accounts {
         store::put_short(&mut value, participant);
         value.push(u8::try_from(account.limits.len()).unwrap_or(u8::MAX));
         account.limits.iter().for_each(|limit| limit.encode(&mut value));
+        value.extend(
+            (account.operators_status != Status::Unspecified).then_some(account.operators_status as u8),
+        );
         value
     }
 
     /// Loads an account from its index value.
     pub(super) fn load(&mut self, value: &[u8]) -> Result<(), LedgerError> {
-        let (seqs, rule) = store::read_all(value, "account", |reader: &mut Reader<'_>| {
-            Ok(((reader.u64("")?, reader.u64("")?), AccountRuleView::read(reader)?))
+        let (seqs, rule, status) = store::read_all(value, "account", |reader: &mut Reader<'_>| {
+            let (seqs, rule) = ((reader.u64("")?, reader.u64("")?), AccountRuleView::read(reader)?);
+            Ok((seqs, rule, if reader.is_empty() { 0 } else { reader.u8("")? }))
         })?;
+        let operators_status =
+            Status::try_from(i32::from(status)).or(Err(LedgerError::Corrupt("account")))?;
         let participant = self.number(rule.participant).ok_or(LedgerError::Corrupt("account"))?;
         let account = Account {
             normal_side: rule.normal_side,
             role: rule.role,
             status: rule.status,
+            operators_status,
             participant,
             limits: rule.limits().collect(),
             declared_seq: seqs.0,

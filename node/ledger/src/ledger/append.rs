@@ -17,7 +17,7 @@ use tercet_storage::mutants::Mutant;
 use self::conflicts::{Conflict, conflict_refusal};
 use super::booking::{Effects, Target};
 use super::clearing::Pending;
-use super::command::AppendView;
+use super::command::{AppendView, Clause};
 use super::conditions;
 use super::days::Booking;
 use super::journal::Journal;
@@ -192,12 +192,14 @@ impl<'a, 'p> Attempt<'a, 'p> {
     ) -> Self {
         // So many have been read.
         let expected = view.entry_count() as usize;
+        let mut effects = Effects::new(journal, expected, view.netted().is_some());
+        effects.is_by_writer = view.clauses().any(|clause| clause == Clause::ByWriter);
         Self {
             recorded_at_us,
             view,
             seq: journal.head.seq,
             witnesses,
-            effects: Effects::new(journal, expected, view.netted().is_some()),
+            effects,
             pending: Pending::default(),
             claims: Claims::of(journal, view, entries),
             journal,
@@ -367,9 +369,12 @@ impl<'a, 'p> Attempt<'a, 'p> {
             self.book_level_two(number, (entry, hashes))?;
             return Ok((open, EntryResult::BOOKED));
         }
-        if entry.kind() == Kind::Hold
-            && let Err(refusal) = self.journal.ensure_timeout_permitted(entry)
-        {
+        let permitted = match entry.kind() {
+            Kind::Hold => self.journal.ensure_timeout_permitted(entry),
+            Kind::Account => self.journal.ensure_declarable(entry, self.effects.is_by_writer),
+            _ => Ok(()),
+        };
+        if let Err(refusal) = permitted {
             self.refuse(|| refusal.within(&format!("entries[{number}]")));
             return Ok((open, EntryResult::BOOKED));
         }

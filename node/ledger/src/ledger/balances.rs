@@ -27,7 +27,7 @@ use self::snapshot::Snapshots;
 pub use self::snapshot::{AvailablePage, BalanceSnapshot, SnapshotPage};
 pub use self::terms::Available;
 pub use self::terms::Totals;
-pub(super) use self::terms::{Line, Terms};
+pub(super) use self::terms::{Line, Terms, refusal_of_status};
 use self::terms::{State, add, subtract};
 use super::table::{ByteTable, Seed};
 use super::unplaced::Unplaced;
@@ -121,6 +121,11 @@ impl Balances {
             caps: Caps::default(),
             snapshots: Snapshots::default(),
         }
+    }
+
+    /// From now on, readers may be shown less than the newest entry for long.
+    pub(super) fn keep_unplaced(&mut self) {
+        self.unplaced.get_or_insert_default();
     }
 
     /// The proposal at `log_index` is applied next. Everything up to `shown_from` may be shown.

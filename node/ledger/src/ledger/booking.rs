@@ -1,7 +1,7 @@
 //! What a new entry does to its journal: judged by the rules, carried out, and taken back if its request is refused after all.
 //!
 //! Invariants: an entry is judged by the state that the entries before it have left, those of the same request included; a refused entry
-//! changes nothing; rules are applied in a fixed order (date and session, accounts, status, target, limits), and then the first posting
+//! changes nothing; rules are applied in a fixed order (date and session, accounts, wallets, status, target, limits), and then the first posting
 //! counts, so every replica finds the same reason. With net limits, payments are judged by all other rules first, and then limits once, for
 //! all their postings together.
 
@@ -72,6 +72,8 @@ pub(super) struct Effects {
     fates: SmallVec<[(u64, Fate); 1]>,
     counts: Counts,
     day: Option<DayChange>,
+    /// Whether the request's author is no clearing operator. Only a request with ACCOUNT entries says so.
+    pub(super) is_by_writer: bool,
 }
 
 /// What an entry does beside booking its postings.
@@ -117,6 +119,7 @@ impl Effects {
             fates: SmallVec::new(),
             counts: Counts::default(),
             day: None,
+            is_by_writer: false,
         }
     }
 
@@ -200,6 +203,9 @@ impl Journal {
             return Err(Refused::new(Reason::AccountsFull));
         }
         let (lines, date) = (&effects.lines, self.days.date());
+        if self.is_wallet_unfunded(lines) {
+            return Err(Refused::new(Reason::Unbalanced));
+        }
         if effects.netted.is_some() && entry.kind() == Kind::Payment {
             return self.balances.refused_by_status(lines).map_or(Ok((booking, Effect::Net)), Err);
         }
@@ -216,7 +222,7 @@ impl Journal {
             (Kind::Post | Kind::Void, Some(target)) => {
                 return Ok((booking, self.resolve(entry, &target, lines)?));
             }
-            (Kind::Account, _) => self.declaration(seq, entry)?,
+            (Kind::Account, _) => self.declaration(seq, entry, effects.is_by_writer)?,
             (Kind::Hold, _) => {
                 let expires_on = entry.extras().expires_on;
                 if expires_on.is_some_and(|expires_on| expires_on < date) {
@@ -279,17 +285,16 @@ impl Journal {
         lines: &mut Lines,
     ) -> Result<(), Refused> {
         lines.clear();
-        let settings = &self.creation.settings;
+        let is_declared = self.creation.settings.rules.declared_accounts || self.has_all_rules();
         for (at, posting) in entry.raw_postings().enumerate() {
             let currency = self.options.currencies.iter().position(|known| known.code == posting.currency);
             // A journal has at most 16.
             let currency = currency.and_then(|at| u8::try_from(at).ok());
             let currency = currency.ok_or_else(|| Refused::at(Reason::CurrencyUnknown, at))?;
             let accounts = &self.accounts;
-            let terms = |name: &str| match accounts.get(name) {
-                Some(account) => Ok(Some(account.terms(posting.currency, accounts.default_floor))),
-                None if settings.rules.declared_accounts => Err(Reason::AccountUnknown),
-                None => Ok(None),
+            let terms = |name: &str| match accounts.terms(name, posting.currency) {
+                None if is_declared => Err(Reason::AccountUnknown),
+                terms => Ok(terms),
             };
             let line = self.balances.line((&posting, hashes[at]), currency, terms);
             lines.push(line.map_err(|reason| Refused::at(reason, at))?);
@@ -333,14 +338,20 @@ impl Journal {
         Ok(Effect::Post { seq, hold })
     }
 
-    fn declaration<'e>(&mut self, seq: u64, entry: &EntryView<'e>) -> Result<Effect<'e>, Refused> {
+    fn declaration<'e>(
+        &mut self,
+        seq: u64,
+        entry: &EntryView<'e>,
+        is_by_writer: bool,
+    ) -> Result<Effect<'e>, Refused> {
         // Parsing has made sure of the body.
         let Some(BodyView::Account(rule)) = entry.extras().body else { return Ok(Effect::Book) };
         if self.accounts.get(rule.account).is_none() && self.account_count() >= self.accounts_max {
             return Err(Refused::new(Reason::AccountsFull));
         }
         let is_counted = self.is_counted(rule.account);
-        let account = self.accounts.declare(&rule, &self.options.currencies, (seq, is_counted))?;
+        let account =
+            self.accounts.declare(&rule, &self.options.currencies, (seq, is_counted), is_by_writer)?;
         let date = self.days.date();
         let is_empty = |balance| self.balances.is_empty(balance, date);
         if account.is_closed() && !self.balances_of(rule.account).map(|(balance, _)| balance).all(is_empty) {
@@ -456,7 +467,7 @@ impl Journal {
         for (balance, currency) in balances {
             let terms = self.balances.terms_mut(balance);
             match &account {
-                Some(account) => account.renew(terms, currency, self.accounts.default_floor),
+                Some(account) => self.accounts.renew(terms, (name, account), currency),
                 None => terms.clear_rule(),
             }
         }

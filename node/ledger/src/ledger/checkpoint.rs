@@ -296,7 +296,7 @@ impl Ledger {
         })?;
         self.each_of_journals(TAG_OPTIONS, "options", index, &mut |journal, _, value| {
             journal.options.load(value)?;
-            journal.renew_default_floor();
+            journal.follow_options();
             journal.days.widen(journal.options.currencies.len());
             Ok(())
         })?;
@@ -445,7 +445,7 @@ fn load_balance(journal: &mut Journal, key: &[u8], value: &[u8]) -> Result<(), L
 fn terms_of(accounts: &Accounts, balance: &[u8]) -> Option<Terms> {
     let (account, currency) = split(balance)?;
     let currency = currency.as_bytes().try_into().ok()?;
-    accounts.get(account).map(|account| account.terms(currency, accounts.default_floor))
+    accounts.terms(account, currency)
 }
 
 /// A journal's own record, and its options.

@@ -18,6 +18,7 @@ use super::options::Since;
 use super::seals::Seal;
 use super::settlements::{Changed, Settling};
 use super::store::{LedgerError, TAG_FATE, TAG_SEAL, TAG_SETTLEMENT};
+use crate::placement::Class;
 
 /// What the entries of a request will change. Most requests have none of these kinds.
 #[derive(Default)]
@@ -27,8 +28,11 @@ pub(super) struct Pending(Option<Box<Changes>>);
 struct Changes {
     settling: Settling,
     by_account: ByAccount,
-    /// The seq of an amendment that asks for unique references, for settlement by account, for the payment rules, and for production.
-    rules: [Option<u64>; 4],
+    /// The seq of an amendment that asks for unique references, for settlement by account, for the payment rules, for production, for
+    /// every rule, and for class `geo`.
+    rules: [Option<u64>; 6],
+    /// Whether the amendment for every rule leaves the accounts without a floor unlimited.
+    keeps_unlimited: bool,
     /// The seq of an amendment that sets the time-out of holds, and the seconds.
     hold_timeout: Option<(u64, u32)>,
     /// The seq of one that releases inherited holds.
@@ -72,17 +76,29 @@ impl Pending {
                 changes.seal = Some((body, Seal { seq, recorded_at_us, day_hash: body.day_hash }));
                 Seal::judge(&body, journal.first_open_date(), journal.options.last_seal)
             }
-            Some(BodyView::Amendment(body)) => {
+            Some(BodyView::Amendment(mut body)) => {
+                let is_ready = journal.ensure_amendable(&body);
+                if body.all_rules {
+                    let has_sessions = journal.days.has_sessions();
+                    (body.production, body.unique_references) = (true, true);
+                    (body.session_caps, body.settle_by_account) = (has_sessions, has_sessions);
+                }
                 let payment_rules = body.production
                     || body.unique_references
                         && request.clauses().any(|clause| clause == Clause::PaymentRules);
-                changes.rules =
-                    [body.unique_references, body.settle_by_account, payment_rules, body.production]
-                        .map(|is_asked| is_asked.then_some(seq));
+                let asked = [
+                    body.unique_references,
+                    body.settle_by_account,
+                    payment_rules,
+                    body.production,
+                    body.all_rules,
+                    body.raises_class && journal.class() == Class::City,
+                ];
+                changes.rules = asked.map(|is_asked| is_asked.then_some(seq));
+                changes.keeps_unlimited = body.keeps_unlimited;
                 changes.hold_timeout = body.hold_timeout_seconds.map(|seconds| (seq, seconds));
                 changes.release = body.release_inherited_holds.then_some(seq);
                 changes.own_timeouts = body.own_hold_timeouts.then_some(seq);
-                let is_ready = if body.production { journal.ensure_ready_for_production() } else { Ok(()) };
                 let judged = is_ready
                     .and_then(|()| journal.options.judge(&body, journal.days.first_without_postings()));
                 judged.map(|amendment| changes.amendment = Some(amendment))
@@ -116,17 +132,24 @@ impl Pending {
                 journal.balances.restore_net(session, (&account, currency), credit);
             }
         }
+        if let [.., Some(seq), _] = changes.rules
+            && !journal.has_all_rules()
+        {
+            journal.convert_accounts(seq, changes.keeps_unlimited);
+        }
         let options = &mut journal.options;
         let rules = [
             &mut options.unique_references,
             &mut options.settle_by_account,
             &mut options.payment_rules,
             &mut options.production,
+            &mut options.all_rules,
+            &mut options.geo,
         ];
         for (rule, asked) in rules.into_iter().zip(changes.rules) {
             *rule = rule.or(asked.map(|seq| Since { seq, log_index }));
         }
-        journal.renew_default_floor();
+        journal.follow_options();
         if let Some((seq, seconds)) = changes.hold_timeout {
             journal.options.timeouts.set(seq, log_index, seconds, &journal.holds);
         }

@@ -167,9 +167,11 @@ pub(super) fn judge(
                 );
                 return Ok(Some(Refusal::new(Reason::SettledAlready, "entries", why)));
             }
-            Clause::NotFinal { .. } | Clause::Repeats(_) | Clause::PaymentRules | Clause::HeldReturn(_) => {
-                None
-            }
+            Clause::NotFinal { .. }
+            | Clause::Repeats(_)
+            | Clause::PaymentRules
+            | Clause::HeldReturn(_)
+            | Clause::ByWriter => None,
         };
         if let Some(why) = why {
             return Ok(Some(Refusal::new(Reason::ConditionFailed, format!("conditions[{at}]"), why)));

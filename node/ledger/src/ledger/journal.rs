@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tercet_proto::canonical::{BusinessDate, CreationRecord, CurrencySpec, Hash, JournalSettings, sha256};
+use tercet_proto::canonical::{
+    BusinessDate, CreationRecord, CurrencySpec, Hash, JournalRules, JournalSettings, sha256,
+};
 use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNT_BYTES, MAX_ACCOUNTS};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
@@ -30,7 +32,7 @@ use super::reversals::Undone;
 use super::seals::Seal;
 use super::settlements::Stages;
 use super::store::{self, LedgerError, TAG_REVERSAL, VALUE_VERSION};
-use crate::placement::Class;
+use crate::placement::{Class, JournalClass};
 use crate::records::ReservedAccounts;
 
 /// How many journals a reader of all may look at in one go. Applying entries waits meanwhile.
@@ -150,7 +152,14 @@ impl Journal {
     /// Its default class. Readers see its entries once they are placed as this class demands.
     #[must_use]
     pub fn class(&self) -> Class {
-        Class::from(self.creation.settings.class)
+        self.classes().current()
+    }
+
+    /// The class of its entries, by their places in the log.
+    #[must_use]
+    pub fn classes(&self) -> JournalClass {
+        let from_creation = (Class::from(self.creation.settings.class) == Class::Geo).then_some(0);
+        JournalClass { geo_after: from_creation.or(self.options.geo.map(|since| since.log_index)) }
     }
 
     /// Its creation record.
@@ -408,11 +417,16 @@ impl Journal {
     #[must_use]
     pub fn to_proto(&self, head: Head, shown: u64) -> v1::Journal {
         let settings = &self.creation.settings;
+        let [all_rules_from, geo_from] =
+            [self.options.all_rules, self.options.geo].map(|it| Since::seq_at(it, shown));
         let mut journal = v1::Journal {
             name: settings.name.clone(),
             currencies: self.options.currencies_at(shown).iter().map(CurrencySpec::to_proto).collect(),
             session_caps_from: self.options.caps_from_at(shown),
-            default_class: settings.class.into(),
+            default_class: if geo_from > 0 { v1::DurabilityClass::Geo } else { settings.class }.into(),
+            all_rules_from,
+            geo_from,
+            open_accounts_until: self.options.open_accounts_until().min(all_rules_from),
             business_date: self.days.date_at(shown).to_string(),
             hash_algorithm: self.creation.algorithm.into(),
             head: Some(v1::Head { seq: head.seq, chain_hash: Bytes::copy_from_slice(&head.chain_hash) }),
@@ -435,7 +449,8 @@ impl Journal {
                 .map_or(0, |[seq, _]| seq),
             ..v1::Journal::default()
         };
-        settings.rules.to_proto(&mut journal);
+        let declared_accounts = settings.rules.declared_accounts || all_rules_from > 0;
+        JournalRules { declared_accounts, ..settings.rules }.to_proto(&mut journal);
         journal
     }
 

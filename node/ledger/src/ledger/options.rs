@@ -21,6 +21,7 @@ const RULES: u8 = 32;
 const TIMEOUTS: u8 = 64;
 const PAYMENT_RULES: u8 = 128;
 /// The flags' byte is full. This bit in the seq of the payment rules says that the amendment of a production journal follows in the same form.
+/// In the seq of that one, it says the same of the amendments for every rule and for class `geo` (0: none).
 const MORE_RULES: u64 = 1 << 63;
 
 /// The amendment that has turned a rule on.
@@ -54,6 +55,10 @@ pub(super) struct Options {
     /// The amendment from which on unique references follow [`crate::payment`].
     pub(super) payment_rules: Option<Since>,
     pub(super) production: Option<Since>,
+    /// The amendment that has given it every rule. It includes `production`.
+    pub(super) all_rules: Option<Since>,
+    /// The amendment that has raised its class. It needs `all_rules`.
+    pub(super) geo: Option<Since>,
     pub(super) timeouts: Timeouts,
     /// All its currencies. Those that were added are at the end.
     pub(super) currencies: Vec<CurrencySpec>,
@@ -76,6 +81,8 @@ impl Options {
             settle_by_account: None,
             payment_rules: None,
             production: None,
+            all_rules: None,
+            geo: None,
             timeouts: Timeouts::default(),
             currencies: settings.currencies.clone(),
             added_at: Vec::new(),
@@ -84,13 +91,22 @@ impl Options {
         }
     }
 
+    /// The seq of the conversion, if writers could use every account before it. Otherwise 0.
+    pub(super) fn open_accounts_until(&self) -> u64 {
+        let both = self.all_rules.zip(self.production);
+        both.filter(|(all, production)| all.seq == production.seq && all.seq > 1)
+            .map_or(0, |(all, _)| all.seq)
+    }
+
     const fn has_rules(&self) -> bool {
         self.unique_references.is_some() || self.settle_by_account.is_some()
     }
 
     /// The level that has introduced the newest thing that the journal uses.
     pub(super) const fn needed_level(&self) -> u16 {
-        if self.timeouts.own_from.is_some() || self.payment_rules.is_some() {
+        if self.all_rules.is_some() {
+            crate::conversion::LEVEL
+        } else if self.timeouts.own_from.is_some() || self.payment_rules.is_some() {
             5
         } else if self.has_clauses || self.has_rules() || self.timeouts.is_used() {
             4
@@ -188,7 +204,13 @@ impl Options {
             value.extend([seq | later, log_index].map(u64::to_le_bytes).as_flattened());
         }
         if let Some(Since { seq, log_index }) = self.production {
-            value.extend([seq, log_index].map(u64::to_le_bytes).as_flattened());
+            let later = self.all_rules.map_or(0, |_| MORE_RULES);
+            value.extend([seq | later, log_index].map(u64::to_le_bytes).as_flattened());
+        }
+        if let Some(all_rules) = self.all_rules {
+            for Since { seq, log_index } in [all_rules, self.geo.unwrap_or_default()] {
+                value.extend([seq, log_index].map(u64::to_le_bytes).as_flattened());
+            }
         }
         if self.has_level_two_entries {
             let (from, amended) = self.caps.unwrap_or_default();
@@ -229,7 +251,14 @@ impl Options {
                 let seq = reader.u64("")?;
                 self.payment_rules = Some(Since { seq: seq & !MORE_RULES, log_index: reader.u64("")? });
                 if seq & MORE_RULES != 0 {
-                    self.production = Some(Since { seq: reader.u64("")?, log_index: reader.u64("")? });
+                    let seq = reader.u64("")?;
+                    self.production = Some(Since { seq: seq & !MORE_RULES, log_index: reader.u64("")? });
+                    if seq & MORE_RULES != 0 {
+                        for rule in [&mut self.all_rules, &mut self.geo] {
+                            *rule = Some(Since { seq: reader.u64("")?, log_index: reader.u64("")? })
+                                .filter(|since| since.seq > 0);
+                        }
+                    }
                 }
             }
             if self.has_level_two_entries {

@@ -1,21 +1,18 @@
-//! The rules of a production journal that need its state: what it takes to become one, who may post where, and which doubts are waived.
+//! The rules of a production journal that need its state: what it takes to become one, and which doubts are waived.
 //!
-//! Invariant: every bank has its floors before the amendment, so the default floor changes no balance that exists then.
+//! Invariant: every bank has its floors before the amendment `production`, so the default floor changes no balance that exists then.
 
+use tercet_proto::canonical::AmendmentView;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
-use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
-use tercet_proto::v1::entry::Kind;
-use tercet_proto::v1::posting::Side;
 
 use super::Ledger;
-use super::accounts::Account;
 use super::journal::Journal;
 use super::store::LedgerError;
 use crate::doubts::{Ending, Finding, Waiver};
-use crate::records::reservation;
+use crate::floors::DefaultFloors;
 
 #[allow(missing_docs)]
 impl Journal {
@@ -24,12 +21,41 @@ impl Journal {
         self.options.production.is_some()
     }
 
-    pub(super) fn renew_default_floor(&mut self) {
-        self.accounts.default_floor = self.options.production.map(|_| 0);
+    /// Whether it has every rule. One of an earlier release lacks some until it is converted.
+    #[must_use]
+    pub const fn has_all_rules(&self) -> bool {
+        self.options.all_rules.is_some()
+    }
+
+    /// Tells the accounts and the balances which rules hold.
+    pub(super) fn follow_options(&mut self) {
+        self.accounts.default_floors = match (self.has_all_rules(), self.is_production()) {
+            (true, _) => DefaultFloors::All,
+            (false, true) => DefaultFloors::Positions,
+            (false, false) => DefaultFloors::None,
+        };
+        if self.options.geo.is_some() {
+            self.balances.keep_unplaced();
+        }
+    }
+
+    /// Refuses an amendment that needs another one first.
+    pub(super) fn ensure_amendable(&self, amendment: &AmendmentView<'_>) -> Result<(), Refusal> {
+        if amendment.raises_class && !amendment.all_rules && !self.has_all_rules() {
+            return Err(self.not_converted(Reason::ClassInvalid, "amendment.default_class"));
+        }
+        if amendment.production { self.ensure_ready_for_production() } else { Ok(()) }
+    }
+
+    /// Refuses something that needs every rule.
+    pub(super) fn not_converted(&self, reason: Reason, field: &str) -> Refusal {
+        Refusal::new(reason, field, "an earlier release has made the journal, and it is not converted yet")
+            .because(Cause::NotConverted)
+            .with("journal", &*self.name)
     }
 
     /// Refuses the amendment for the first thing that is missing.
-    pub(super) fn ensure_ready_for_production(&self) -> Result<(), Refusal> {
+    fn ensure_ready_for_production(&self) -> Result<(), Refusal> {
         let refuse = |reason, why: &str| {
             Err(Refusal::new(reason, "amendment.production", why)
                 .because(Cause::NotForProduction)
@@ -45,7 +71,11 @@ impl Journal {
             return refuse(Reason::AccountConflict, "a production journal needs declared accounts");
         }
         for (name, account) in self.accounts.after(None) {
-            if let Some(currency) = self.currencies().iter().find(|it| account.lacks_floor(it.code)) {
+            if let Some(currency) = self
+                .currencies()
+                .iter()
+                .find(|it| account.role() == Role::Position && account.lacks_floor(it.code))
+            {
                 return refuse(
                     Reason::AccountConflict,
                     &format!("{} has no floor in {}", quote(name), currency.code_text()),
@@ -53,20 +83,6 @@ impl Journal {
             }
         }
         Ok(())
-    }
-
-    /// Whether a production journal keeps this posting for clearing operators. Writers post to the banks' accounts, pay fees and get
-    /// them back, and use the accounts whose reservation was ended.
-    #[must_use]
-    pub fn reserves_by_default(&self, kind: Kind, posting: &v1::Posting) -> bool {
-        let name = &posting.account;
-        let is_fee = || {
-            (posting.side() == Side::Credit || kind == Kind::Reversal) && self.accounts.fees().contains(name)
-        };
-        self.is_production()
-            && self.account(name).is_some_and(|account| account.role() != Role::Position)
-            && !is_fee()
-            && !self.account(&reservation(name)).is_some_and(Account::is_closed)
     }
 
     /// Whether the session or date is over already, so that applying will refuse or replay the step.

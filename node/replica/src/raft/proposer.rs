@@ -453,7 +453,9 @@ fn hand_over(
 ) {
     let (mut city, mut geo) = (Vec::new(), Vec::new());
     for (outcome, request) in applied.outcomes.into_iter().zip(requests) {
-        match state.class_of(&request.command) {
+        // An amendment may have raised the journal's class since the request was proposed.
+        let booked_as = if let Outcome::Appended { class, .. } = outcome { class } else { Class::City };
+        match state.class_of(&request.command).max(booked_as) {
             Class::City => city.push((outcome, request.reply)),
             Class::Geo => geo.push((outcome, request.reply)),
         }

@@ -246,7 +246,11 @@ impl Work {
         });
         let mark = mark.await?.ok_or_else(|| internal("the journal ends before its date is frozen"))?;
         self.group
-            .wait_placed(self.group.class_of_journal(&self.journal), mark.log_index, PLACEMENT_TIMEOUT)
+            .wait_placed(
+                self.group.classes_of(&self.journal).at(mark.log_index),
+                mark.log_index,
+                PLACEMENT_TIMEOUT,
+            )
             .await?;
         Ok(mark.last_seq())
     }

@@ -48,7 +48,7 @@ pub(crate) struct Dates {
 impl Dates {
     /// Reads the index, so call it on a blocking thread.
     pub(crate) fn of(group: &Group, name: &str) -> Result<Self, Refusal> {
-        let shown = group.visible().of(group.class_of_journal(name));
+        let shown = group.visible_of(name);
         let ledger = group.state().ledger();
         let not_found = || {
             Refusal::new(Reason::JournalNotFound, "journal", format!("there is no journal {}", quote(name)))

@@ -244,7 +244,7 @@ impl Clocks {
         // An index that cannot be read stops the group by itself.
         let placed_head = |journal: &Journal| {
             ledger
-                .head_at(journal.name(), visible.of(journal.class()))
+                .head_at(journal.name(), journal.classes().shown(visible))
                 .ok()
                 .flatten()
                 .map_or(0, |head| head.seq)

@@ -7,7 +7,7 @@
 //! not know of it.
 
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 
 use super::Replica;
 use crate::ledger::Command;
@@ -31,7 +31,7 @@ impl Replica {
             return Ok(());
         }
         let why = format!("this needs level {needed}, and the cluster is at level {level}");
-        Err(Refusal::new(Reason::LevelRefused, field, why))
+        Err(Refusal::new(Reason::LevelRefused, field, why).because(Cause::LevelTooLow))
     }
 
     /// On the leader of group 0: raises it if it is below [`OLDEST`], or if a takeover has lost a raise that another group's records need.

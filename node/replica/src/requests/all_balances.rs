@@ -42,7 +42,11 @@ pub async fn stream_balances<W: Forward>(
         let journal = ledger.journal(&name).ok_or_else(|| journal_not_found(&name))?;
         let shown = shown_index(&ledger, journal, point)?;
         let head = ledger.head_at(&name, shown)?.ok_or_else(|| journal_not_found(&name))?;
-        Ok((journal.balance_snapshot(shown).ok_or_else(too_many)?, (journal.class(), shown), head.seq))
+        Ok((
+            journal.balance_snapshot(shown).ok_or_else(too_many)?,
+            (journal.classes().at(shown), shown),
+            head.seq,
+        ))
     };
     let (snapshot, (class, shown), as_of_seq) = asker.work(begin).await.map_err(refuse)?;
     group.wait_placed(class, shown, REQUEST_TIMEOUT).await.map_err(refuse)?;

@@ -5,6 +5,7 @@
 pub(super) mod bundle;
 mod clearing;
 mod create;
+mod dates;
 mod dispatch;
 mod doubts;
 mod fate;
@@ -18,6 +19,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 
+use tercet_ledger::conversion;
 use tercet_proto::canonical::{Refused, hidden_accounts};
 use tercet_proto::limits::{
     MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
@@ -26,14 +28,16 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
 use tokio::sync::Semaphore;
 
 pub use self::bundle::append_bundle;
 pub use self::create::create_journal;
-use self::dispatch::takes_checked_path;
+use self::dispatch::{field_of_level_six, takes_checked_path};
 use self::receipts::receipts;
 pub use self::system::append_to_system;
+use super::permission;
 use super::reader::{journal_not_found, look_up_in_turn};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
@@ -74,6 +78,10 @@ pub(super) struct Admitted {
     pub(super) request: v1::AppendRequest,
     /// Whether a bundle without an answer may have booked it.
     pub(super) is_attempted: bool,
+    /// Whether the leader checks it beforehand, so that it cannot be part of a bundle.
+    is_checked: bool,
+    /// Whether it has a VOID or an ACCOUNT entry, and its author is no clearing operator.
+    is_restricted: bool,
     prepared: Arc<PreparedCommand>,
     bytes: usize,
     _permit: Permit,
@@ -87,18 +95,39 @@ impl Admitted {
         request: v1::AppendRequest,
     ) -> Result<Self, Refusal> {
         if caller.hops > 0 {
-            super::permission::ensure_within_role(replica, caller.author(), &request)?;
+            permission::ensure_within_role(replica, caller.author(), &request)?;
         }
         let prepared =
             PreparedCommand::append_covering(&request, caller.author(), &clearing::covers(&request))
                 .or_else(|refusal| prepare_for_known_accounts(replica, &request, caller.author(), refusal));
-        let prepared = Arc::new(prepared?);
+        let mut prepared = prepared?;
+        if let Some(field) = field_of_level_six(&request) {
+            replica.ensure_level(conversion::LEVEL, field)?;
+        }
+        let has = |kind| request.entries.iter().any(|entry| entry.kind() == kind);
+        let is_restricted = (has(Kind::Void) || has(Kind::Account))
+            && permission::is_restricted(replica, caller.author(), &request.journal);
+        if is_restricted && has(Kind::Account) {
+            replica.ensure_level(conversion::LEVEL, "account")?;
+            prepared = prepared.by_writer()?;
+        }
+        let is_checked = takes_checked_path(&request) || dates::has_early_entry(replica, &request);
+        let prepared = Arc::new(prepared);
         let zones = replica.topology.zones.iter().map(|zone| zone.name.as_str());
         ensure_receipts_fit(&request, zones)?;
         doubts::ensure_waivers_have_reasons(&request)?;
         let bytes = bytes_in_work(&request, &prepared);
         let _permit = replica.admission.admit(bytes)?;
-        Ok(Self { request, is_attempted: false, prepared, bytes, _permit, geo_share: None })
+        Ok(Self {
+            request,
+            is_attempted: false,
+            is_checked,
+            is_restricted,
+            prepared,
+            bytes,
+            _permit,
+            geo_share: None,
+        })
     }
 
     pub(super) fn len_bytes(&self) -> usize {
@@ -129,10 +158,10 @@ impl Admitted {
         let group = group_of_journal(replica, way, caller.hops, &self.request.journal).await?;
         self.take_geo_share(replica, &group).map_err(refuse)?;
         let (request, prepared) = (&self.request, &self.prepared);
-        let local = || append_here(replica, &group, request, prepared.clone());
+        let local = || append_here(replica, &group, self, prepared.clone());
         let effect = Effect::Writes(prepared.len_bytes());
         let forward = |to| way.append(to, caller, request, effect);
-        if !takes_checked_path(request) {
+        if !self.is_checked {
             return route(replica, &group, caller.hops, effect, local, forward).await;
         }
         let checked = || append_checked(replica, &group, caller.author(), self);
@@ -152,13 +181,14 @@ async fn append_checked(
     let review = review::Review { replica, group, author, request };
     let checked = async {
         review.check_mixed_steps().map_err(NoReadPoint::Refused)?;
+        dates::check(replica, group, request).map_err(NoReadPoint::Refused)?;
         seal::check(replica, group, request).await?;
         doubts::check(replica, group, request).await?;
         clearing::with_payment_rules(request, &admitted.prepared).map_err(NoReadPoint::Refused)
     };
     match checked.await {
         Ok(prepared) => {
-            let answer = append_here(replica, group, request, prepared).await;
+            let answer = append_here(replica, group, admitted, prepared).await;
             if clearing::permits_own_timeouts(request) {
                 replica.wake_hold_timers();
             }
@@ -207,11 +237,11 @@ fn bytes_in_work(request: &v1::AppendRequest, prepared: &PreparedCommand) -> usi
 async fn append_here(
     replica: &Replica,
     group: &Arc<Group>,
-    request: &v1::AppendRequest,
+    Admitted { request, is_restricted, .. }: &Admitted,
     prepared: Arc<PreparedCommand>,
 ) -> Local<v1::AppendResponse> {
     let refusal = match ensure_allowed(group, &prepared).await {
-        Ok(()) => match propose_here(replica, group, request, prepared).await {
+        Ok(()) => match propose_here(replica, group, request, prepared, *is_restricted).await {
             Local::Refused(refusal) => refusal,
             answered => return answered,
         },
@@ -298,10 +328,11 @@ async fn propose_here(
     group: &Arc<Group>,
     request: &v1::AppendRequest,
     prepared: Arc<PreparedCommand>,
+    is_restricted: bool,
 ) -> Local<v1::AppendResponse> {
     // Boxed, so that the futures of other requests do not carry their sizes.
     let proposed = if request.entries.iter().any(|entry| entry.link.is_some()) {
-        Box::pin(propose_linked(replica, group, request, &prepared)).await
+        Box::pin(propose_linked(replica, group, request, &prepared, is_restricted)).await
     } else if prepared.len_bytes() > WHOLE_BYTES_MAX {
         Box::pin(propose_large(group, prepared)).await
     } else {
@@ -348,12 +379,16 @@ async fn propose_linked(
     group: &Arc<Group>,
     request: &v1::AppendRequest,
     prepared: &PreparedCommand,
+    is_restricted: bool,
 ) -> Proposed {
     let posted = replica.posts_to_check(group, std::iter::once(request));
     replica.void_if_due(group, &request.journal, posted).await;
     for _ in 0..WITNESS_TRIES {
         let complete = async {
             let witnesses = witnesses(group, &request.journal, links_of(request).collect()).await?;
+            if is_restricted {
+                permission::ensure_may_void(replica, request, &witnesses)?;
+            }
             held_returns::complete(replica, group, request, Arc::new(prepared.with_witnesses(&witnesses)?))
                 .await
         };

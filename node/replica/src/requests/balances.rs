@@ -58,9 +58,10 @@ pub(super) fn message((row, available): (BalanceRow, Available)) -> v1::Balance 
 
 /// The log index as of which balances are shown; see [`page`].
 pub(super) fn shown_index(ledger: &Ledger, journal: &Journal, point: Watermarks) -> Result<u64, Refusal> {
-    match journal.class() {
-        Class::City => ledger.changed_at(journal.name(), u64::MAX).map_err(Refusal::from),
-        Class::Geo => Ok(point.geo.max(ledger.shown_from())),
+    match journal.classes().geo_after {
+        None => ledger.changed_at(journal.name(), u64::MAX).map_err(Refusal::from),
+        // The ledger keeps no balances from before the raise of a class.
+        Some(raised_at) => Ok(point.geo.max(ledger.shown_from()).max(raised_at)),
     }
 }
 
@@ -81,8 +82,8 @@ fn page(
     let journal = ledger.journal(&request.journal).ok_or_else(|| journal_not_found(&request.journal))?;
     let account = (!request.account.is_empty()).then_some(request.account.as_str());
     let after = after.and_then(|cursor| cursor.split_once('\0'));
-    let class = journal.class();
     let shown = shown_index(&ledger, journal, point)?;
+    let class = journal.classes().at(shown);
     let as_of = if Mutant::BalancesUnplaced.is_planted() { u64::MAX } else { shown };
     let BalancePage { rows, last } = journal.balance_page(account, after, (size, ROWS_LOOKED_AT), as_of);
     let head = ledger.head_at(&request.journal, shown)?;

@@ -70,14 +70,13 @@ impl Bound {
 
     /// The highest log index that may be shown now.
     fn index(self, group: &Group, journal: &str) -> u64 {
-        let shown = group.visible().of(group.class_of_journal(journal));
+        let shown = group.visible_of(journal);
         if self == Self::Safe { shown.min(group.safe_index()) } else { shown }
     }
 
     async fn wait_above(self, group: &Group, journal: &str, index: u64) {
-        let class = group.class_of_journal(journal);
         let is_safe = || self == Self::Shown || group.safe_index() > index;
-        group.wait_until(|| group.visible().of(class) > index && is_safe()).await;
+        group.wait_until(|| group.visible_of(journal) > index && is_safe()).await;
     }
 
     /// The last entry that may be shown now.

@@ -1,16 +1,17 @@
 //! Decides which permission an append needs. The gRPC service and the simulation both ask here.
 //!
-//! Invariant: whatever settlement reads as an operator's record, or draws money from, needs the role `clearing-operator`; a `deliverer`
-//! appends the notes of delivery's progress, and nothing else.
+//! Invariant: whatever settlement reads as an operator's record, or draws money from, needs the role `clearing-operator`; whoever may not
+//! post a hold may not void it; a `deliverer` appends the notes of delivery's progress, and nothing else.
 
 use tercet_ledger::access::Act;
 use tercet_ledger::records::{is_delivery_key, is_reserved_key, resembles_reserved_key};
+use tercet_proto::canonical::EntryView;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::spelling::plain_form;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::entry::{Body, Kind};
 use tercet_storage::mutants::Mutant;
 
 use crate::replica::Replica;
@@ -22,13 +23,18 @@ const ENTRIES_AT_ONCE: usize = 64;
 #[must_use]
 pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
     let is_control = |entry: &v1::Entry| {
-        matches!(entry.kind(), Kind::Account | Kind::Cutoff | Kind::Session) || entry.kind().needs_level_two()
+        matches!(entry.kind(), Kind::Cutoff | Kind::Session)
+            || entry.kind().needs_level_two()
+            || entry.kind() == Kind::Account && !may_concern_wallet(replica, &request.journal, entry)
     };
     let is_record = |entry: &v1::Entry| {
         resembles_reserved_key(&entry.key)
             || entry.link.as_ref().is_some_and(|link| is_reserved_key(&link.key))
     };
-    let is_reserved = || request.entries.iter().any(is_record) || posts_to_reserved_account(replica, request);
+    let is_reserved = || {
+        request.entries.iter().any(is_record)
+            || posts_to_reserved_account(replica, &request.journal, &request.entries)
+    };
     let is_progress = |entry: &v1::Entry| {
         is_delivery_key(&entry.key)
             && entry.kind() == Kind::Note
@@ -70,27 +76,60 @@ pub fn ensure_within_role(
     }
 }
 
-fn posts_to_reserved_account(replica: &Replica, request: &v1::AppendRequest) -> bool {
-    let Some(group) = replica.group_or_zero(&request.journal) else { return false };
+/// Whether the access table keeps an author from being a clearing operator of a journal. Nodes are never kept from it.
+pub(super) fn is_restricted(replica: &Replica, author: &str, journal: &str) -> bool {
+    let Some(table) = replica.access_table() else { return false };
+    author
+        .parse::<Who>()
+        .is_ok_and(|who| !matches!(who, Who::Node(_)) && !table.allows_in(&who, Act::Clear, journal))
+}
+
+/// Refuses a restricted author's VOID of a hold that it may not post. `witnesses` are the contents of the request's targets, by entry.
+pub(super) fn ensure_may_void(
+    replica: &Replica,
+    request: &v1::AppendRequest,
+    witnesses: &[(u32, Vec<u8>)],
+) -> Result<(), Refusal> {
+    for (at, content) in witnesses {
+        if request.entries.get(*at as usize).is_some_and(|entry| entry.kind() == Kind::Void)
+            && let Ok(hold) = EntryView::of_content(content)
+            && posts_to_reserved_account(replica, &request.journal, &[hold.to_proto()])
+        {
+            let why = "the hold has a posting on a reserved account, so only a clearing operator may void it";
+            return Err(Refusal::new(Reason::PermissionDenied, format!("entries[{at}].link"), why));
+        }
+    }
+    Ok(())
+}
+
+/// The ledger judges the rest of a writer's ACCOUNT entry.
+fn may_concern_wallet(replica: &Replica, journal: &str, entry: &v1::Entry) -> bool {
+    let (Some(Body::Account(rule)), Some(group)) = (&entry.body, replica.group_or_zero(journal)) else {
+        return false;
+    };
+    group.state().ledger().journal(journal).is_some_and(|journal| journal.may_concern_wallet(rule))
+}
+
+fn posts_to_reserved_account(replica: &Replica, name: &str, entries: &[v1::Entry]) -> bool {
+    let Some(group) = replica.group_or_zero(name) else { return false };
     // The set is shared, so the ledger is not locked while the postings are compared.
     let found = group
         .state()
         .ledger()
-        .journal(&request.journal)
+        .journal(name)
         .map(|journal| (journal.reserved_accounts(), journal.is_production()));
     let Some((reserved, is_production)) = found else { return false };
     let is_marked = |posting: &v1::Posting| {
         reserved.contains(&posting.account) || reserved.contains(&plain_form(&posting.account))
     };
     let is_reserved_by_default = |entries: &[v1::Entry]| {
-        group.state().ledger().journal(&request.journal).is_some_and(|journal| {
-            entries.iter().any(|entry| {
-                entry.postings.iter().any(|posting| journal.reserves_by_default(entry.kind(), posting))
-            })
-        })
+        let ledger = group.state().ledger();
+        ledger
+            .journal(name)
+            .is_some_and(|journal| entries.iter().any(|entry| journal.reserves_by_default(entry)))
     };
-    !reserved.is_empty() && request.entries.iter().flat_map(|entry| &entry.postings).any(is_marked)
-        || is_production && request.entries.chunks(ENTRIES_AT_ONCE).any(is_reserved_by_default)
+    !reserved.is_empty() && entries.iter().flat_map(|entry| &entry.postings).any(is_marked)
+        || is_production && entries.chunks(ENTRIES_AT_ONCE).any(is_reserved_by_default)
 }
 
 /// Whether the author of an append may also read its journal.

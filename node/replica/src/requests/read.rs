@@ -126,7 +126,7 @@ where
         let ledger = shown.state().ledger();
         let journal = ledger.journal(&shown_name).ok_or_else(|| journal_not_found(&shown_name))?;
         let newest = ledger.changed_at(&shown_name, u64::MAX)?;
-        Ok(((journal.class(), newest), show(&ledger, journal)?))
+        Ok(((journal.classes().at(newest), newest), show(&ledger, journal)?))
     };
     // The node that answers has already waited for the placement.
     let forward = |to| async move { Ok(((Class::City, 0), way.read(to, asker.caller.hops, request).await?)) };
@@ -192,7 +192,7 @@ fn show_entry(
         return Err(Refusal::new(Reason::EntryNotFound, field, why));
     };
     let mut stored = Reader::new(group, journal).entry(seq)?;
-    Reader::new(group, journal).add_fate(&mut stored, point.of(group.class_of_journal(journal)))?;
+    Reader::new(group, journal).add_fate(&mut stored, group.classes_of(journal).shown(point))?;
     let Some(undone) = undone else { return Ok((0, stored)) };
     let undone = undone.to_proto(postings(&stored));
     let owed = if undone.by_seq > head { owed_for(group, journal, &stored, &undone)? } else { Some(0) };
@@ -243,7 +243,7 @@ pub async fn get_entry<W: Forward>(
     // The node that answers has already waited for the placement.
     let forward = |to| async move { Ok((0, way.read(to, asker.caller.hops, request).await?)) };
     let (owed, entry) = read_at(replica, asked, show, forward).await?;
-    let class = group.class_of_journal(&request.journal);
+    let class = group.classes_of(&request.journal).at(owed);
     group.wait_placed(class, owed, REQUEST_TIMEOUT).await.map_err(refuse)?;
     let room = held.map(|held| held.shrunk(entry.encoded_len()));
     Ok((entry, room))
@@ -314,7 +314,7 @@ fn show_journals(
         let ledger = group.state().ledger();
         let mut last = None;
         for journal in ledger.journals(behind.as_deref()).take(JOURNALS_AT_ONCE) {
-            let at = point.of(journal.class());
+            let at = journal.classes().shown(point);
             if let Some(head) = ledger.head_at(journal.name(), at)? {
                 shown.push(journal.to_proto(head, at));
             }

@@ -118,7 +118,7 @@ pub(super) fn show_journal(group: &Group, name: &str, point: Watermarks) -> Resu
     let ledger = group.state().ledger();
     let head = head_at(&ledger, name, point)?;
     let journal = ledger.journal(name).ok_or_else(|| journal_not_found(name))?;
-    Ok(journal.to_proto(head, point.of(journal.class())))
+    Ok(journal.to_proto(head, journal.classes().shown(point)))
 }
 
 /// A journal whose creation is known to be placed. What has come after that is shown only if it is placed, too: the journal may be an old one.
@@ -131,7 +131,7 @@ pub(super) fn show_created(group: &Group, name: &str) -> Result<v1::Journal, Ref
 /// The head of a journal that may be shown at `point`.
 pub(super) fn head_at(ledger: &Ledger, name: &str, point: Watermarks) -> Result<Head, Refusal> {
     let journal = ledger.journal(name).ok_or_else(|| journal_not_found(name))?;
-    let head = ledger.head_at(name, point.of(journal.class()))?;
+    let head = ledger.head_at(name, journal.classes().shown(point))?;
     head.ok_or_else(|| journal_not_found(name))
 }
 
@@ -269,9 +269,11 @@ impl<'a> Reader<'a> {
         let originals =
             look_up_in_turn(self.group, self.journal, move |reader| reader.originals(&seqs)).await;
         let originals = originals.map_err(unknown)?;
-        let default = self.group.class_of_journal(self.journal);
+        let classes = self.group.classes_of(self.journal);
         for class in Class::ALL.into_iter().filter(|class| *class > reached) {
-            let asked = originals.iter().filter(|one| Class::of_request(one.asked, default) == class);
+            let asked = originals
+                .iter()
+                .filter(|one| Class::of_request(one.asked, classes.at(one.log_index)) == class);
             if let Some(last) = asked.map(|original| original.log_index).max() {
                 let placed = self.group.wait_placed(class, last, patience).await;
                 placed.map_err(|refusal| Refusal::new(Reason::OutcomeUnknown, "", refusal.message))?;

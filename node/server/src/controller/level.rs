@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tercet_ledger::conversion;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
@@ -27,7 +28,7 @@ pub(super) fn heed(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) {
 /// afterwards.
 ///
 /// # Errors
-/// LEVEL_REFUSED with the nodes that support less, or that have only just started; NO_LEADER, OUTCOME_UNKNOWN.
+/// LEVEL_REFUSED with the nodes that support less, or that have only just started, or with a journal that needs a decision; NO_LEADER, OUTCOME_UNKNOWN.
 pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
     let refused = |why| Refusal::new(Reason::LevelRefused, "level", why);
     let zero = node.group_zero()?;
@@ -44,6 +45,14 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
         }
     };
     let outside = Box::pin(ensure_levels_known(node, asked)).await?;
+    let begins_conversion = {
+        let ledger = zero.state().ledger();
+        let is_below = ledger.cluster().is_some_and(|cluster| cluster.level < conversion::LEVEL);
+        is_below && asked >= conversion::LEVEL && ledger.speaking_less(asked, &outside).is_empty()
+    };
+    if begins_conversion {
+        node.ensure_conversions_decided()?;
+    }
     let prepared = PreparedCommand::new(&Command::RaiseLevel { level: asked, outside })?;
     match zero.propose(Arc::new(prepared)).await {
         Proposed::Done { outcome: Outcome::LevelRaised { level }, .. } => Ok(level),

@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 
 use tercet_proto::canonical::{AccountLimit, BusinessDate};
 use tercet_proto::reason::Reason;
-use tercet_proto::v1::account_rule::Status;
+use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_storage::mutants::Mutant;
 
 use super::BalanceRow;
@@ -100,6 +100,7 @@ impl Held {
 pub(in crate::ledger) struct Terms {
     /// Unspecified: the account was not declared.
     pub(in crate::ledger) status: Status,
+    pub(in crate::ledger) role: Role,
     pub(in crate::ledger) limit: AccountLimit,
     /// The number of the participant whose position the balance belongs to. 0: nobody's.
     pub(in crate::ledger) participant: u32,
@@ -118,6 +119,7 @@ impl Terms {
     /// Forgets what an account's rule has set.
     pub(in crate::ledger) fn clear_rule(&mut self) {
         (self.status, self.limit, self.participant) = (Status::Unspecified, AccountLimit::default(), 0);
+        self.role = Role::Unspecified;
     }
 
     pub(super) fn is_plain(&self) -> bool {
@@ -165,7 +167,7 @@ pub(super) fn room_below_cap(debts: i128, held: Totals, floor: i64) -> i128 {
 }
 
 /// Why an account with this status refuses a debit or a credit.
-pub(super) const fn refusal_of_status(status: Status, is_debit: bool) -> Option<Reason> {
+pub(in crate::ledger) const fn refusal_of_status(status: Status, is_debit: bool) -> Option<Reason> {
     match status {
         Status::Unspecified | Status::Open => None,
         Status::NoDebit if !is_debit => None,

@@ -43,6 +43,10 @@ impl Journal {
                 refusal.metadata.extend(code.map(|code| ("currency".to_owned(), code)));
                 refusal
             }
+            (Reason::Unbalanced, _) => {
+                let message = "it posts to a CUSTOMER account, so its postings to POSITION accounts must net to zero: a bank has to fund what another one gets";
+                Refusal::new(Reason::Unbalanced, "postings", message).because(Cause::WalletUnfunded)
+            }
             (Reason::HoldsFull, _) => {
                 let message = format!(
                     "a journal has at most {MAX_OPEN_HOLDS} open holds, with {MAX_HELD_POSTINGS} postings together: post or void some"

@@ -172,6 +172,14 @@ impl PreparedCommand {
         self.with_clauses([Clause::JustCreated])
     }
 
+    /// The same append, whose ACCOUNT entries may do only what writers may. That needs level 6.
+    ///
+    /// # Errors
+    /// It is no append.
+    pub fn by_writer(&self) -> Result<Self, Refusal> {
+        self.with_clauses([Clause::ByWriter])
+    }
+
     /// The same append with what the leader has read about its returns of POSTs.
     ///
     /// # Errors

@@ -93,11 +93,16 @@ pub(in crate::ledger) enum Clause<'a> {
     HeldReturn(HeldReturn),
     /// The same proposal has created the journal. The amendment of a new production journal has it, and so never changes another one.
     JustCreated,
+    /// The author is no clearing operator. The leader adds it to a request with ACCOUNT entries.
+    ByWriter,
 }
 
 impl<'a> Clause<'a> {
     pub(super) const fn is_condition(self) -> bool {
-        !matches!(self, Self::Repeats(_) | Self::PaymentRules | Self::HeldReturn(_) | Self::JustCreated)
+        !matches!(
+            self,
+            Self::Repeats(_) | Self::PaymentRules | Self::HeldReturn(_) | Self::JustCreated | Self::ByWriter
+        )
     }
     pub(in crate::ledger) fn of(condition: &'a Condition) -> Result<Self, &'static str> {
         let name = |text: &'a str, most: usize| {
@@ -170,6 +175,7 @@ impl<'a> Clause<'a> {
             Self::Repeats(seq) => out.extend([&[6][..], &seq.to_le_bytes()].concat()),
             Self::PaymentRules => out.push(8),
             Self::JustCreated => out.push(10),
+            Self::ByWriter => out.push(11),
             Self::HeldReturn(HeldReturn { entry, name, earlier_seq }) => {
                 let earlier_seq = earlier_seq.unwrap_or(0).to_le_bytes();
                 out.extend(
@@ -218,6 +224,7 @@ impl<'a> Clause<'a> {
                 earlier_seq: Some(reader.u64(WHAT)?).filter(|seq| *seq > 0),
             }),
             10 => Self::JustCreated,
+            11 => Self::ByWriter,
             _ => return Err(INVALID),
         })
     }

@@ -11,20 +11,20 @@ use parking_lot::RwLock;
 
 use super::Group;
 use crate::ledger::{Journal, Ledger, PreparedCommand};
-use crate::placement::Class;
+use crate::placement::{Class, JournalClass};
 
 /// The answers of one group's ledger.
 #[derive(Default)]
 pub(super) struct Lookup {
-    /// The index of the newest rebirth, or 0. Only a rebirth moves a journal to another group, and nothing changes its class.
-    reborn_at: AtomicU64,
+    /// The index of the newest rebirth or raise of a class, or 0. Nothing else changes a journal's group or class.
+    changed_at: AtomicU64,
     epoch: AtomicU64,
     is_opened: AtomicBool,
     groups: ByJournal<u32>,
-    classes: ByJournal<Class>,
+    classes: ByJournal<JournalClass>,
 }
 
-/// A value for each journal that was asked for, with the rebirth that the ledger had then.
+/// A value for each journal that was asked for, with the ledger's [`changed_at`] then.
 struct ByJournal<T>(RwLock<HashMap<Box<str>, (u64, T)>>);
 
 impl<T> Default for ByJournal<T> {
@@ -33,14 +33,14 @@ impl<T> Default for ByJournal<T> {
     }
 }
 
-fn reborn_at(ledger: &Ledger) -> u64 {
-    ledger.reborn_at().unwrap_or(0)
+fn changed_at(ledger: &Ledger) -> u64 {
+    ledger.reborn_at().unwrap_or(0).max(ledger.class_raised_at())
 }
 
 impl Lookup {
     /// Follows an applied proposal, before any client gets its answer.
     pub(super) fn on_applied(&self, ledger: &Ledger, is_opened: bool) {
-        self.reborn_at.store(reborn_at(ledger), Ordering::Release);
+        self.changed_at.store(changed_at(ledger), Ordering::Release);
         self.epoch.store(ledger.epoch(), Ordering::Release);
         self.is_opened.store(is_opened, Ordering::Release);
     }
@@ -68,12 +68,12 @@ impl Group {
     /// The class that a command must be placed as.
     #[must_use]
     pub fn class_of(&self, command: &PreparedCommand) -> Class {
-        command.class(|journal| self.default_class(journal))
+        command.class(|journal| self.known_classes(journal).map(JournalClass::current))
     }
 
     /// A journal's own class. None: there is no such journal.
-    pub(super) fn default_class(&self, journal: &str) -> Option<Class> {
-        self.look_up(&self.lookup.classes, journal, |ledger| ledger.journal(journal).map(Journal::class))
+    pub(super) fn known_classes(&self, journal: &str) -> Option<JournalClass> {
+        self.look_up(&self.lookup.classes, journal, |ledger| ledger.journal(journal).map(Journal::classes))
     }
 
     fn look_up<T: Copy>(
@@ -83,16 +83,16 @@ impl Group {
         ask: impl FnOnce(&Ledger) -> Option<T>,
     ) -> Option<T> {
         let known = kept.0.read().get(journal).copied();
-        if let Some((rebirth, value)) = known
-            && rebirth == self.lookup.reborn_at.load(Ordering::Acquire)
+        if let Some((stamp, value)) = known
+            && stamp == self.lookup.changed_at.load(Ordering::Acquire)
         {
             return Some(value);
         }
-        let (rebirth, value) = {
+        let (stamp, value) = {
             let ledger = self.state.ledger();
-            (reborn_at(&ledger), ask(&ledger)?)
+            (changed_at(&ledger), ask(&ledger)?)
         };
-        kept.0.write().insert(journal.into(), (rebirth, value));
+        kept.0.write().insert(journal.into(), (stamp, value));
         Some(value)
     }
 }

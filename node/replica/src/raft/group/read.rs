@@ -14,7 +14,7 @@ use tercet_storage::mutants::Mutant;
 use tokio::time::Instant;
 
 use super::{Group, recovering};
-use crate::placement::{Class, Watermarks};
+use crate::placement::{Class, JournalClass, Watermarks};
 use crate::raft::proposer::forward_of;
 use crate::raft::types::TypeConfig;
 
@@ -93,7 +93,13 @@ impl Group {
         }
         let applied = *self.state.applied().borrow();
         assert!(index <= applied, "a read at {index} was let through with {applied} applied");
-        let class = journal.map_or(Class::City, |journal| self.class_of_journal(journal));
+        let classes = journal.map(|journal| self.classes_of(journal)).unwrap_or_default();
+        let class = classes.current();
+        let patience = || placed_by.saturating_duration_since(Instant::now());
+        if classes.geo_after.is_some_and(|raised_at| raised_at > self.visible().geo) {
+            // The entries from before the raise of its class are owed as they were acknowledged.
+            self.wait_placed(Class::City, index, patience()).await.map_err(NoReadPoint::Refused)?;
+        }
         let owed = match class {
             _ if Mutant::GeoReadAsCity.is_planted() => 0,
             Class::City => index,
@@ -105,15 +111,16 @@ impl Group {
                     .map_err(|error| NoReadPoint::Refused(error.into()))?
             }
         };
-        self.wait_placed(class, owed, placed_by.saturating_duration_since(Instant::now()))
-            .await
-            .map_err(NoReadPoint::Refused)?;
+        self.wait_placed(classes.at(owed), owed, patience()).await.map_err(NoReadPoint::Refused)?;
         let visible = self.visible();
         let point = match class {
             Class::City => Watermarks { city: visible.city.max(index), ..visible },
             Class::Geo => visible,
         };
-        assert!(point.of(class) >= owed, "a read that owes class {class} through {owed} shows {point:?}");
+        assert!(
+            classes.shown(point) >= owed,
+            "a read that owes class {class} through {owed} shows {point:?}"
+        );
         Ok(point)
     }
 
@@ -143,7 +150,19 @@ impl Group {
     /// The class that governs when a journal's entries become visible. `city` if there is no such journal.
     #[must_use]
     pub fn class_of_journal(&self, journal: &str) -> Class {
-        self.default_class(journal).unwrap_or(Class::City)
+        self.classes_of(journal).current()
+    }
+
+    /// The class of a journal's entries, by their places in the log.
+    #[must_use]
+    pub fn classes_of(&self, journal: &str) -> JournalClass {
+        self.known_classes(journal).unwrap_or_default()
+    }
+
+    /// The highest log index of a journal that may be shown now.
+    #[must_use]
+    pub fn visible_of(&self, journal: &str) -> u64 {
+        self.classes_of(journal).shown(self.visible())
     }
 
     fn no_read_point(

@@ -6,6 +6,8 @@ use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
 
 use super::Group;
+use crate::ledger::Journal;
+use crate::placement::Class;
 use crate::raft::codec::from_point;
 use crate::raft::types::LogId;
 
@@ -31,6 +33,8 @@ impl Group {
         let is_led = role == GroupRole::Leader || self.quorum_lost().is_none();
         let classes = self.class_statuses();
         let ledger = self.state.ledger();
+        let count =
+            |counts: fn(&Journal) -> bool| ledger.journals(None).filter(|it| counts(it)).count() as u64;
         let placed = self.gate.placed().known;
         let refusals = self.gate.refusals();
         let halves = metrics.membership_config.membership().get_joint_config();
@@ -40,6 +44,9 @@ impl Group {
         };
         v1::GroupStatus {
             classes,
+            unconverted_journals: count(Journal::awaits_conversion),
+            geo_journals: count(|journal| journal.class() == Class::Geo),
+            has_emergency_policy: false,
             contact_timeout_ms: u64::try_from(self.contact_lost_after().as_millis()).unwrap_or(u64::MAX),
             joining_ids,
             leaving_ids,

@@ -20,13 +20,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     Admitted, ensure_allowed, explain_refusal, group_of_journal, held_returns, into_answer, links_of,
-    takes_checked_path, while_reachable, witnesses,
+    while_reachable, witnesses,
 };
 use crate::ledger::{HeldReturn, LedgerError, PreparedCommand};
 use crate::placement::Class;
 use crate::raft::group::{Group, Leadership};
 use crate::raft::runtime::run_blocking_in_turn;
 use crate::replica::Replica;
+use crate::requests::permission::ensure_may_void;
 use crate::requests::reader::LOOK_UPS;
 use crate::requests::route::{Effect, Local, REQUEST_TIMEOUT};
 use crate::requests::{Caller, ForwardBundle, StreamAnswer, Unanswered, after_unknown_attempt};
@@ -190,7 +191,7 @@ async fn propose(
         if !(is_plain && follows_plain) && timeout_at(deadline, may_join(group, one)).await != Ok(true) {
             break;
         }
-        let Some(mut command) = targets.command_of_next(one) else { break };
+        let Some(mut command) = targets.command_of_next(replica, one) else { break };
         if HeldReturn::candidates(&one.request).next().is_some() {
             let completed = Box::pin(held_returns::complete(replica, group, &one.request, command));
             let Ok(Ok(completed)) = timeout_at(deadline, completed).await else { break };
@@ -232,12 +233,12 @@ async fn propose(
 
 /// Whether the leader's checks say nothing about this request in particular. They are made once for consecutive ones of this kind.
 fn is_plain(group: &Group, one: &Admitted) -> bool {
-    !takes_checked_path(&one.request) && group.class_of(&one.prepared) == Class::City
+    !one.is_checked && group.class_of(&one.prepared) == Class::City
 }
 
 /// Whether a request passes the leader's checks, and needs no further ones.
 async fn may_join(group: &Arc<Group>, one: &Admitted) -> bool {
-    !takes_checked_path(&one.request) && ensure_allowed(group, &one.prepared).await.is_ok()
+    !one.is_checked && ensure_allowed(group, &one.prepared).await.is_ok()
 }
 
 /// The entries that the links of a bundle name. They are read together, because the holds of many POSTs lie in the same proposals.
@@ -258,8 +259,9 @@ impl Targets {
         Self { contents: contents.into(), next: 0 }
     }
 
-    /// What is proposed for the bundle's next request. None: it may have to be proposed twice, because the target of a link is not applied.
-    fn command_of_next(&mut self, one: &Admitted) -> Option<Arc<PreparedCommand>> {
+    /// What is proposed for the bundle's next request. None: it may have to be proposed twice, because the target of a link is not applied,
+    /// or it is refused.
+    fn command_of_next(&mut self, replica: &Replica, one: &Admitted) -> Option<Arc<PreparedCommand>> {
         let first = self.next;
         self.next += u32::try_from(one.request.entries.len()).ok()?;
         let links = link_count(one);
@@ -268,7 +270,8 @@ impl Targets {
         }
         let own = std::iter::from_fn(|| self.contents.pop_front_if(|(at, _)| *at < self.next));
         let own: Vec<_> = own.map(|(at, content)| (at - first, content)).collect();
-        (own.len() == links).then(|| one.prepared.with_witnesses(&own).ok().map(Arc::new))?
+        let is_allowed = !one.is_restricted || ensure_may_void(replica, &one.request, &own).is_ok();
+        (is_allowed && own.len() == links).then(|| one.prepared.with_witnesses(&own).ok().map(Arc::new))?
     }
 }
 

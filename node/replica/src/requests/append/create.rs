@@ -1,26 +1,28 @@
 //! Creates a journal: its mapping to a group, and the journal in that group.
 //!
-//! Invariant: each step can be repeated, so a creation that was cut short is finished by the next one. A production journal
-//! and its amendment are one proposal.
+//! Invariant: each step can be repeated, so a creation that was cut short is finished by the next one. A journal and the
+//! amendment that gives it its rules are one proposal.
+
+mod existing;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tercet_ledger::records;
+use tercet_ledger::epoch::Epoch;
+use tercet_ledger::{conversion, records};
 use tercet_proto::canonical::JournalSettings;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::{Cause, Refusal};
-use tercet_proto::tls::Who;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
 use super::not_done;
-use crate::ledger::{Command, Outcome, PreparedCommand};
-use crate::raft::group::Group;
+use crate::ledger::{Command, Journal, Outcome, PreparedCommand};
+use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::proposer::Proposed;
 use crate::replica::Replica;
-use crate::requests::reader::show_created;
-use crate::requests::route::{Effect, Local, route};
+use crate::requests::reader::{journal_not_found, show_created};
+use crate::requests::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use crate::requests::{Caller, Forward, refuse};
 
 /// How long the creation of a journal waits for the cluster to be formed.
@@ -45,9 +47,8 @@ pub async fn create_journal<W: Forward>(
     let create = prepare(create(settings.clone()))?;
     let _permit = replica.admission.admit(create.len_bytes()).map_err(refuse)?;
     let zero = replica.group_zero().map_err(refuse)?;
-    let (effect, hops, asked) = (Effect::Writes(0), caller.hops, &request);
-    let is_production = request.accounts() == v1::AccountsRule::DeclaredForProduction;
-    let amendment = is_production.then(|| first_amendment(replica, &request)).transpose().map_err(refuse)?;
+    let asked = &for_any_leader(replica, &request).map_err(refuse)?;
+    let (effect, hops) = (Effect::Writes(0), caller.hops);
     let group = match known_place(replica, &zero, hops, &settings.name).await {
         Some(group) => group,
         None => {
@@ -60,7 +61,7 @@ pub async fn create_journal<W: Forward>(
         }
     };
     let group = replica.group(group).map_err(refuse)?;
-    let local = || create_here(&group, &settings.name, create.clone(), amendment.clone());
+    let local = || create_here(replica, &group, &request, create.clone());
     route(replica, &group, hops, effect, local, |to| way.create_journal(to, hops, asked)).await
 }
 
@@ -96,9 +97,13 @@ async fn is_formed(zero: &Group) -> bool {
     tokio::time::timeout(FORMING_PATIENCE, formed).await.is_ok()
 }
 
+fn still_forming() -> Refusal {
+    Refusal::new(Reason::Recovering, "", "the cluster is still being formed")
+}
+
 async fn map_here(zero: &Group, map: Arc<PreparedCommand>) -> Local<u32> {
     if !is_formed(zero).await {
-        return Local::Refused(Refusal::new(Reason::Recovering, "", "the cluster is still being formed"));
+        return Local::Refused(still_forming());
     }
     match zero.propose(map).await {
         Proposed::Done { outcome: Outcome::JournalMapped { group, .. }, .. } => Local::Done(group),
@@ -106,61 +111,156 @@ async fn map_here(zero: &Group, map: Arc<PreparedCommand>) -> Local<u32> {
     }
 }
 
-/// Seq 1 of a production journal. Like a time-out, it has the node as its author.
+/// The request as it is forwarded. Below level 6 the leader may be of 0.5.0, which takes what is unspecified for a journal without rules.
+fn for_any_leader(
+    replica: &Replica,
+    request: &v1::CreateJournalRequest,
+) -> Result<v1::CreateJournalRequest, Refusal> {
+    let Err(too_low) = replica.ensure_level(conversion::LEVEL, "days") else { return Ok(request.clone()) };
+    if too_low.reason != Reason::LevelRefused || request.salvaged {
+        // A cluster that is being formed has no older node.
+        return Ok(request.clone());
+    }
+    let group = replica.group_or_zero(&request.name);
+    let known =
+        group.and_then(|it| it.state().ledger().journal(&request.name).map(|it| it.settings().clone()));
+    if let Some(known) = known {
+        return Ok(existing::completed(request, &known));
+    }
+    ensure_declared(request)?;
+    if request.days() == v1::DaysRule::Labels {
+        return Err(too_low);
+    }
+    let default_class = JournalSettings::from_request(request)?.class.into();
+    let accounts = v1::AccountsRule::DeclaredForProduction.into();
+    Ok(v1::CreateJournalRequest { accounts, default_class, ..request.clone() })
+}
+
+fn ensure_declared(request: &v1::CreateJournalRequest) -> Result<(), Refusal> {
+    if request.accounts() != v1::AccountsRule::Free {
+        return Ok(());
+    }
+    let why = "a new journal has declared accounts, or a mistyped payee would get the money";
+    Err(Refusal::new(Reason::RequestMalformed, "accounts", why))
+}
+
+/// Seq 1 of a new journal. None: it is a lost journal of an earlier release, and began without one.
 fn first_amendment(
     replica: &Replica,
-    creation: &v1::CreateJournalRequest,
-) -> Result<Arc<PreparedCommand>, Refusal> {
-    let entry = v1::Entry {
-        key: records::PRODUCTION.to_owned(),
-        kind: v1::entry::Kind::Amendment.into(),
-        business_date: creation.business_date.clone(),
-        body: Some(v1::entry::Body::Amendment(Box::new(v1::Amendment {
-            production: true,
-            ..Default::default()
-        }))),
-        ..Default::default()
-    };
-    let request =
-        v1::AppendRequest { journal: creation.name.clone(), entries: vec![entry], ..Default::default() };
-    PreparedCommand::append_by(&request, &Who::Node(replica.id()).to_string())?
-        .only_with_creation()
-        .map(Arc::new)
+    request: &v1::CreateJournalRequest,
+) -> Result<Option<PreparedCommand>, Refusal> {
+    let amend =
+        |key, amendment| replica.amendment(&request.name, key, request.business_date.clone(), amendment);
+    let production =
+        || amend(records::PRODUCTION.to_owned(), v1::Amendment { production: true, ..Default::default() });
+    if request.salvaged {
+        let zero = replica.group_zero()?;
+        if zero.epoch() <= Epoch::FIRST.number && zero.state().ledger().reborn_at().is_none() {
+            let why = "no takeover or restore has lost a journal of this cluster";
+            return Err(Refusal::new(Reason::RequestMalformed, "salvaged", why));
+        }
+        return (request.accounts() == v1::AccountsRule::DeclaredForProduction).then(production).transpose();
+    }
+    ensure_declared(request)?;
+    match replica.ensure_level(conversion::LEVEL, "days") {
+        Ok(()) => amend(conversion::amendment_key(1), conversion::amendment(&[])),
+        // Level 5 has production journals, which the raise converts.
+        Err(too_low) if too_low.reason == Reason::LevelRefused && request.days() != v1::DaysRule::Labels => {
+            production()
+        }
+        Err(refusal) => Err(refusal),
+    }
+    .map(Some)
+}
+
+/// Whether a journal exists. If it does not, the cluster is formed, so its level is known.
+async fn is_created(replica: &Replica, group: &Group, name: &str) -> Result<bool, NoReadPoint> {
+    let exists = || group.state().ledger().journal(name).is_some();
+    if exists() {
+        return Ok(true);
+    }
+    if !is_formed(&*replica.group_zero().map_err(NoReadPoint::Refused)?).await {
+        return Err(NoReadPoint::Refused(still_forming()));
+    }
+    // A new leader may not have applied the journal's creation yet.
+    if group.state().ledger().applied().is_none_or(|(term, _)| term < group.term()) {
+        group.linearizable_point(None, REQUEST_TIMEOUT).await?;
+    }
+    Ok(exists())
 }
 
 async fn create_here(
+    replica: &Replica,
     group: &Group,
-    name: &str,
+    request: &v1::CreateJournalRequest,
     create: Arc<PreparedCommand>,
-    amendment: Option<Arc<PreparedCommand>>,
 ) -> Local<v1::Journal> {
-    if let Err(refusal) = group.ensure_appendable(&create) {
-        return Local::Refused(refusal);
-    }
-    let is_production = amendment.is_some();
-    let created = match amendment {
-        None => Some(group.propose(create).await),
-        Some(amendment) => {
-            join_all(group.propose_together(group.term(), vec![create, amendment])).await.into_iter().next()
-        }
+    let exists = match is_created(replica, group, &request.name).await {
+        Ok(exists) => exists,
+        Err(NoReadPoint::NotLeader(_)) => return Local::NotLeader,
+        Err(NoReadPoint::Refused(refusal)) => return Local::Refused(refusal),
     };
-    match created {
-        Some(Proposed::Done {
-            outcome: Outcome::JournalCreated { .. } | Outcome::JournalExisted { .. },
-            ..
-        }) => {}
-        Some(other) => return not_done(other),
-        None => return Local::NotLeader,
+    let commands = match commands_for(replica, group, request, (!exists).then_some(create)) {
+        Ok(commands) => commands,
+        Err(refusal) => return Local::Refused(refusal),
+    };
+    let count = commands.len();
+    let proposed = join_all(group.propose_together(group.term(), commands)).await;
+    if proposed.len() < count {
+        return Local::NotLeader;
     }
-    match show_created(group, name) {
-        Ok(journal) if is_production && !journal.production => {
-            let why = format!("journal {name:?} exists, and is no production journal");
-            Local::Refused(
-                Refusal::new(Reason::JournalExists, "production", why)
-                    .because(Cause::NotForProduction)
-                    .with("journal", name),
-            )
+    for proposed in proposed {
+        match proposed {
+            // Another request has come first.
+            Proposed::Done { outcome: Outcome::Refused(refusal), .. }
+                if matches!(
+                    refusal.reason,
+                    Reason::JournalExists | Reason::ConditionFailed | Reason::KeyConflict
+                ) => {}
+            Proposed::Done {
+                outcome:
+                    Outcome::JournalCreated { .. } | Outcome::JournalExisted { .. } | Outcome::Appended { .. },
+                ..
+            } => {}
+            other => return not_done(other),
         }
-        shown => shown.map_or_else(Local::Refused, Local::Done),
     }
+    show_matching(group, request).await.map_or_else(Local::Refused, Local::Done)
+}
+
+/// What is left to propose. `create` is None if the journal exists. Its amendment may have been refused then, for want of a budget.
+fn commands_for(
+    replica: &Replica,
+    group: &Group,
+    request: &v1::CreateJournalRequest,
+    create: Option<Arc<PreparedCommand>>,
+) -> Result<Vec<Arc<PreparedCommand>>, Refusal> {
+    let commands = if let Some(create) = create {
+        let amendment = first_amendment(replica, request)?.map(|it| it.only_with_creation()).transpose()?;
+        Vec::from_iter([create].into_iter().chain(amendment.map(Arc::new)))
+    } else {
+        let is_bare = |journal: &Journal| {
+            journal.head().seq == 0
+                && JournalSettings::from_request(request).is_ok_and(|asked| asked == *journal.settings())
+                && journal.settings().rules.declared_accounts
+        };
+        let is_cut_short = group.state().ledger().journal(&request.name).is_some_and(is_bare);
+        let amendment = is_cut_short.then(|| first_amendment(replica, request).ok()).flatten().flatten();
+        Vec::from_iter(amendment.map(Arc::new))
+    };
+    commands.first().map_or(Ok(()), |first| group.ensure_appendable(first))?;
+    Ok(commands)
+}
+
+/// The journal, once its creation is placed, if it is the one that the request describes.
+async fn show_matching(group: &Group, request: &v1::CreateJournalRequest) -> Result<v1::Journal, Refusal> {
+    let (class, created_index, matches) = {
+        let ledger = group.state().ledger();
+        let journal = ledger.journal(&request.name).ok_or_else(|| journal_not_found(&request.name))?;
+        let now = journal.to_proto(journal.head(), u64::MAX);
+        let matches = existing::ensure_matches(request, journal.settings(), &now);
+        (journal.classes().at(journal.created_index()), journal.created_index(), matches)
+    };
+    group.wait_placed(class, created_index, REQUEST_TIMEOUT).await?;
+    matches.and_then(|()| show_created(group, &request.name))
 }

@@ -4,8 +4,18 @@
 
 use tercet_ledger::doubts::Ending;
 use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::append_request::OnRefusal;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::entry::{Body, Kind};
+
+/// The field of a request that needs level 6. An older node would drop it, or fail to apply it.
+pub(super) fn field_of_level_six(request: &v1::AppendRequest) -> Option<&'static str> {
+    request.entries.iter().find_map(|entry| match entry.body.as_ref()? {
+        Body::Account(rule) if rule.role() == Role::Customer => Some("account.role"),
+        Body::Amendment(it) if it.all_rules || it.default_class != 0 => Some("amendment"),
+        _ => None,
+    })
+}
 
 /// Whether a valid request takes the checked path. Its first entry tells, because the kinds in question share a request with no other kind.
 pub(super) fn takes_checked_path(request: &v1::AppendRequest) -> bool {
@@ -19,8 +29,6 @@ pub(super) fn takes_checked_path(request: &v1::AppendRequest) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tercet_proto::v1::entry::Body;
-
     use super::*;
 
     fn request(kind: Kind, body: Option<Body>) -> v1::AppendRequest {

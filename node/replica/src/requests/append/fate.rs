@@ -22,7 +22,7 @@ async fn fates(group: &Arc<Group>, journal: &str, links: Vec<Option<String>>) ->
     if links.iter().all(Option::is_none) {
         return BTreeMap::new();
     }
-    let shown = group.visible().of(group.class_of_journal(journal));
+    let shown = group.visible_of(journal);
     let fates = look_up_in_turn(group, journal, move |reader| {
         let mut fates = BTreeMap::new();
         reader.each_target(&links, |at, hold| {

@@ -56,7 +56,7 @@ async fn append_to_system_here(
             }
         }
     }
-    propose_here(replica, zero, request, prepared).await
+    propose_here(replica, zero, request, prepared, false).await
 }
 
 fn system_journal(name: &str) -> Result<JournalSettings, Refusal> {

@@ -1,0 +1,135 @@
+//! Gives the journals of earlier releases every rule. Each group's leader does that unasked, so it also happens after a restore, and after a
+//! takeover that has lost the amendment.
+//!
+//! Invariant: no journal is converted before a person has decided whatever could stop its true payments.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tercet_ledger::conversion::{self, Choice, Question};
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::{Cause, Refusal};
+use tercet_proto::tls::Who;
+use tercet_proto::v1;
+
+use super::Replica;
+use crate::blocking::wait_for;
+use crate::ledger::{Outcome, PreparedCommand};
+use crate::raft::group::Group;
+use crate::raft::proposer::Proposed;
+
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// How long one amendment holds up the others while it waits for the remote site.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Never completes.
+pub(super) async fn run(replica: Arc<Replica>, group: u32) {
+    loop {
+        tokio::time::sleep(ROUND_PAUSE).await;
+        let Ok(group) = replica.group(group) else { continue };
+        if !group.is_leader() || replica.ensure_level(conversion::LEVEL, "").is_err() {
+            continue;
+        }
+        for journal in unconverted(&group) {
+            if let Err(refusal) = convert(&replica, &group, &journal).await {
+                // The group's status counts the journal meanwhile.
+                tracing::debug!(journal = &*journal, %refusal, "the journal cannot be converted now");
+            }
+        }
+    }
+}
+
+fn unconverted(group: &Group) -> Vec<Arc<str>> {
+    let ledger = group.state().ledger();
+    ledger.journals(None).filter(|journal| journal.awaits_conversion()).map(|it| it.name().clone()).collect()
+}
+
+/// The choices for a journal. None: it needs no conversion.
+fn choices_for(group: &Group, name: &str) -> Result<Option<Vec<Choice>>, Refusal> {
+    let ledger = group.state().ledger();
+    let Some(journal) = ledger.journal(name).filter(|it| it.awaits_conversion()) else { return Ok(None) };
+    ledger.decisions(journal)?.map(Some).map_err(|question| {
+        let what = match question {
+            Question::Rules => "whether it may get the rules that it lacks",
+            Question::Floors => "its accounts without a floor",
+            Question::Class => "whether it keeps class city",
+        };
+        let why = format!("journal {name:?} cannot be converted until somebody has decided about {what}");
+        Refusal::new(Reason::LevelRefused, "level", why)
+            .because(Cause::ConversionUndecided)
+            .with("journal", name)
+    })
+}
+
+async fn convert(replica: &Replica, group: &Group, name: &str) -> Result<(), Refusal> {
+    // A new leader may not have applied the last decision yet.
+    if group.state().ledger().applied().is_none_or(|(term, _)| term < group.term()) {
+        return Ok(());
+    }
+    let Some(choices) = wait_for(|| choices_for(group, name))? else { return Ok(()) };
+    let amendment = conversion::amendment(&choices);
+    let (key, date) = wait_for(|| free_key_and_date(group, name))?;
+    let command = Arc::new(replica.amendment(name, key, date, amendment)?);
+    group.ensure_appendable(&command)?;
+    match tokio::time::timeout(PLACEMENT_TIMEOUT, group.propose(command)).await {
+        Ok(Proposed::Done { outcome: Outcome::Refused(refusal), .. } | Proposed::Refused(refusal)) => {
+            Err(refusal)
+        }
+        Ok(Proposed::Done { .. }) => {
+            replica.event(group.id(), "level", format!("journal {name} is converted, and has every rule"));
+            Ok(())
+        }
+        Ok(Proposed::NotLeader(_) | Proposed::Unknown(_)) | Err(_) => Ok(()),
+    }
+}
+
+fn free_key_and_date(group: &Group, name: &str) -> Result<(String, String), Refusal> {
+    let ledger = group.state().ledger();
+    let mut attempt = 1;
+    while ledger.locate_key(name, &conversion::amendment_key(attempt))?.is_some() {
+        attempt += 1;
+    }
+    let date = ledger.journal(name).map(|journal| journal.business_date().to_string());
+    Ok((conversion::amendment_key(attempt), date.unwrap_or_default()))
+}
+
+impl Replica {
+    /// An amendment that has this node as its author, like a time-out.
+    pub(crate) fn amendment(
+        &self,
+        journal: &str,
+        key: String,
+        business_date: String,
+        amendment: v1::Amendment,
+    ) -> Result<PreparedCommand, Refusal> {
+        let durability_class = amendment.default_class;
+        let entry = v1::Entry {
+            key,
+            kind: v1::entry::Kind::Amendment.into(),
+            business_date,
+            body: Some(v1::entry::Body::Amendment(Box::new(amendment))),
+            ..Default::default()
+        };
+        let request = v1::AppendRequest {
+            journal: journal.to_owned(),
+            entries: vec![entry],
+            durability_class,
+            ..Default::default()
+        };
+        PreparedCommand::append_by(&request, &Who::Node(self.id()).to_string())
+    }
+
+    /// Checks that every journal that this node knows can be converted.
+    ///
+    /// # Errors
+    /// LEVEL_REFUSED for the first journal that needs a decision; RECOVERING while a group does not run here.
+    pub fn ensure_conversions_decided(&self) -> Result<(), Refusal> {
+        for group in 0..self.groups.count() {
+            let group = self.group(group)?;
+            for journal in unconverted(&group) {
+                wait_for(|| choices_for(&group, &journal))?;
+            }
+        }
+        Ok(())
+    }
+}
