@@ -44,6 +44,7 @@ pub fn journal(name: &str, class: v1::DurabilityClass) -> v1::CreateJournalReque
         days: DaysRule::Sessions.into(),
         plain_names: false,
         production: false,
+        salvaged: false,
     }
 }
 

@@ -221,6 +221,7 @@ async fn create_journals(
             days,
             plain_names,
             production,
+            salvaged: false,
         };
         tally.created.push(client.create_journal(request).await?.name);
     }

@@ -84,6 +84,7 @@ fn create_request() -> v1::CreateJournalRequest {
         days: DaysRule::Sessions.into(),
         plain_names: false,
         production: false,
+        salvaged: false,
     }
 }
 

@@ -73,6 +73,7 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), Failure> {
         days: if args.sessions || args.production { DaysRule::Sessions } else { DaysRule::Labels }.into(),
         plain_names: args.plain_names,
         production: args.production,
+        salvaged: false,
     };
     let created = client.create_journal(request).await;
     let mut journal = created.map_err(|error| explained(error.into(), &args.currencies))?;
