@@ -49,7 +49,7 @@ fn for_reason(refusal: &Refusal) -> Option<&'static str> {
         Reason::JournalExists => "choose another name, or see what `tercet journal amend` can change",
         // A command that refuses for this reason itself has its own advice.
         Reason::SessionsUnused if refusal.message == refusal.reason.describe() => {
-            "positions and settlement need a journal made with `tercet journal create --sessions`"
+            "positions and settlement need a journal that was made without --no-sessions"
         }
         _ => return None,
     })
@@ -69,6 +69,11 @@ fn for_cause(cause: Cause, fact: &dyn Fn(&str) -> Option<String>) -> Option<Stri
         Cause::SessionNotOpen => "`tercet session list` shows the open ones".into(),
         Cause::RefusedBefore => format!("`tercet entry --seq {}` says why it was refused", fact("seq")?),
         Cause::NotForProduction => format!("`tercet journal check {}` lists all that is missing", fact("journal")?),
+        Cause::ConversionUndecided => "`tercet level raise --dry-run` lists the questions, and `tercet journal decide` answers them".into(),
+        Cause::LevelTooLow => "finish the upgrade with `tercet level raise`".into(),
+        Cause::NotConverted => format!("`tercet journal check {}` says what its conversion waits for", fact("journal")?),
+        Cause::WalletUnfunded => "send the four postings with `tercet append`: the wallet against your pool, and your POSITION account against the other bank's".into(),
+        Cause::DateNotBegun => "a payment cannot be scheduled, so send it on that date".into(),
         Cause::OwnTimeoutsOff => "see `tercet journal amend --own-hold-timeouts`".into(),
         Cause::NotCutOff => "end it with `tercet day cut`, then run `tercet day seal`".into(),
         Cause::LateSessionOpen => "`tercet day seal --close-late` closes it and seals the date".into(),
