@@ -166,7 +166,7 @@ simulate() {
     echo "seeds 0..$2 give the same hashes in another process"
 }
 
-# simulate_story clearing|recovery SEEDS AGAIN: the same for the clearing house, or for a recovery.
+# simulate_story clearing|month|recovery SEEDS AGAIN: the same for the clearing house, its month, or for a recovery.
 simulate_story() {
     "$chaos" "$1" --seeds "0..$2" --jobs 2 > "$scratch/$1"
     "$chaos" "$1" --seeds "0..$3" --jobs 3 2> /dev/null | diff <(head -n "$3" "$scratch/$1") - \

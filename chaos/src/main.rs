@@ -51,6 +51,8 @@ enum Verb {
     Sim(SimArgs),
     /// Simulates a clearing house for each seed: import, delivery and settlement, judged by banks and a central bank
     Clearing(ClearingArgs),
+    /// Simulates a month of that house for each seed, with wallets, holidays and a default, and without any override
+    Month(ClearingArgs),
     /// Simulates a disaster for each seed, and an operator who follows the guide with the mistakes that people make
     Recovery(ClearingArgs),
     /// Runs every short sequence of what can happen to one payment, judged by what its banks meant and were told
@@ -73,6 +75,7 @@ fn main() -> ExitCode {
         verb,
         Verb::Sim(_)
             | Verb::Clearing(_)
+            | Verb::Month(_)
             | Verb::Recovery(_)
             | Verb::Sequences(_)
             | Verb::Replay(_)
@@ -96,6 +99,7 @@ fn main() -> ExitCode {
         Verb::Adapter(args) => verbs::clients::serve_adapter(&args),
         Verb::Sim(args) => sim::sim(&args),
         Verb::Clearing(args) => sim::clearing(&args),
+        Verb::Month(args) => sim::month(&args),
         Verb::Recovery(args) => sim::recovery(&args),
         Verb::Sequences(args) => sequences(&args),
         Verb::Replay(args) => sim::replay(&args),

@@ -18,6 +18,7 @@ use crate::checker::{ByClass, Checked, Judgement};
 use crate::history::{Call, Class, FaultSpan, History, Outcome};
 use crate::probe::BlackholeProof;
 use crate::scenario::timeline::AFTERMATH;
+use crate::workload::{OPENING, SESSION_END};
 use tercet_testbed::proxy::LinkCounts;
 
 /// How a run ended.
@@ -124,9 +125,12 @@ impl Acknowledgements {
             end = end.max(operation.invoked);
             let Some((t, outcome)) = &operation.returned else { continue };
             end = end.max(*t);
-            // The ends of sessions are small and of class `city`, so they may pass while no payment does.
+            // The ends of sessions and the first declarations are small and of class `city`, so they may pass while no payment does.
             if let (Call::Append { entries, .. }, Outcome::Appended { .. }) = (&operation.call, outcome) {
-                if entries.iter().all(|entry| entry.key.starts_with(crate::workload::SESSION_END)) {
+                if entries
+                    .iter()
+                    .all(|entry| [SESSION_END, OPENING].iter().any(|it| entry.key.starts_with(it)))
+                {
                     session_ends.push(*t);
                 } else {
                     times.push(*t);

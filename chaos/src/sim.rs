@@ -77,7 +77,7 @@ use self::fault::{NODES, node_id};
 use self::plan::Plan;
 use self::prober::Prober;
 use self::safe_reader::SafeReader;
-use self::trace::Trace;
+use self::trace::{DAY_S, Trace};
 use self::variation::Variation;
 use crate::checker::{Judgement, Salvaged, check_invariants, check_salvaged};
 use crate::history::{FinalLog, Hash32, History, Line, Recorder};
@@ -185,6 +185,8 @@ async fn run_here(
     trace: &Arc<Trace>,
 ) -> anyhow::Result<Tallied> {
     panics::watch();
+    // The workload ends a business date every few seconds, and may end only those that have begun.
+    trace.skip(365 * DAY_S);
     let cluster = Arc::new(Cluster::with_archive(plan, archive, trace.clone())?);
     let witness = cluster.common.witness.clone();
     let happened = tokio::select! {

@@ -36,6 +36,8 @@ use streams::StreamClient;
 
 /// How the key of an entry begins that ends a session.
 pub(crate) const SESSION_END: &str = "end-";
+/// How the key of an entry begins that declares one of the first accounts.
+pub(crate) const OPENING: &str = "open-";
 
 /// The journal that a run of real processes appends to.
 pub(crate) const JOURNAL: &str = "chaos";

@@ -6,7 +6,8 @@
 //!
 //! It is asked to catch up just before the city is lost, so that the takeover loses some of that work, and afterwards, to repeat it. It also
 //! sends what must be refused: a settlement or a seal once more under another key, a settlement that moves too much, a seal with another hash.
-//! And it sends rings of payments with net limits, each of which is beyond any limit of the workload.
+//! And it sends rings of payments with net limits, each of which is beyond any limit of the workload. The workload freezes accounts and moves
+//! limits at random, so it waives each doubt that it meets. In a cluster that is raised later, it decides the questions of the conversion.
 //!
 //! Invariants: every append is in the history, where the checker judges it; the client draws from a generator of its own, and its receipts do
 //! not count as the progress that liveness demands.
@@ -21,6 +22,7 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
+use tercet_ledger::conversion::Choice;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::account_rule::Role;
@@ -31,6 +33,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+pub(super) use self::entries::seal as seal_entry;
 use self::entries::{ADDED_CURRENCY, Accounts, SETTLEMENT_ACCOUNT};
 pub(super) use self::tally::Tally;
 use super::client::SimLedger;
@@ -88,16 +91,14 @@ impl Clearing {
         seed: u64,
     ) -> Self {
         let mut random = SmallRng::seed_from_u64(seed ^ 0x0063_6c65_6172);
-        let mut moment =
-            |latest_ms: u64| Instant::now() + Duration::from_millis(random.random_range(0..=latest_ms));
-        let (caps_at, currency_at) = (moment(plan.faulty_ms / 2), moment(plan.faulty_ms));
+        let currency_at = Instant::now() + Duration::from_millis(random.random_range(0..=plan.faulty_ms));
         let client = Client {
             ledger,
             journal: journal.to_owned(),
             recorder: recorder.clone(),
             seed,
             geo_percent: plan.geo_percent,
-            caps_at: random.random_ratio(2, 3).then_some(caps_at),
+            floors: if random.random() { Choice::ZeroFloors } else { Choice::KeepUnlimited },
             currency_at,
             random,
             settled: BTreeSet::new(),
@@ -155,8 +156,9 @@ struct Client {
     seed: u64,
     /// How many of 100 PREPARED stages and seals ask for class `geo`. A takeover can lose the others.
     geo_percent: u32,
-    /// When session caps are turned on, if ever, and when a currency is added.
-    caps_at: Option<Instant>,
+    /// What becomes of the accounts without a floor if the journal is converted.
+    floors: Choice,
+    /// When a currency is added.
     currency_at: Instant,
     /// The sessions that it has seen settled.
     settled: BTreeSet<u32>,
@@ -212,12 +214,18 @@ impl Client {
                 self.clear_session(number, &journal, &accounts, pace).await?;
             }
         }
-        self.seal(pace).await
+        self.seal(pace).await?;
+        if pace == Pace::CatchingUp && journal.all_rules_from == 0 {
+            return Err(unexpected("the cluster is raised, and the journal is not converted"));
+        }
+        Ok(())
     }
 
     async fn amend(&mut self, journal: &v1::Journal) -> Result<(), Refusal> {
-        if journal.session_caps_from == 0 && self.caps_at.is_some_and(|at| at <= Instant::now()) {
-            self.append(vec![entries::turn_caps_on()], None).await?;
+        if journal.all_rules_from == 0 {
+            for choice in [self.floors, Choice::KeepCity] {
+                self.note(choice.key(1), "it is only a simulation").await?;
+            }
         }
         if !has_added_currency(journal) && self.currency_at <= Instant::now() {
             self.append(vec![entries::add_currency()], None).await?;
@@ -225,7 +233,22 @@ impl Client {
         Ok(())
     }
 
-    /// Reads the participants' accounts, and declares the SETTLEMENT account if that is missing.
+    /// Books a waiver or a decision, unless it is there.
+    async fn note(&self, key: String, reason: &str) -> Result<(), Refusal> {
+        let by = Some(v1::get_entry_request::By::Key(key.clone()));
+        let request = v1::GetEntryRequest { journal: self.journal.clone(), by, ..Default::default() };
+        match self.ledger.read(&request).await {
+            Err(refusal) if refusal.reason == Reason::EntryNotFound => {}
+            found => return found.map(drop),
+        }
+        let request = v1::GetJournalRequest { name: self.journal.clone(), ..Default::default() };
+        let note = entries::note(key.clone(), &self.ledger.read(&request).await?.business_date, reason);
+        let request =
+            v1::AppendRequest { journal: self.journal.clone(), entries: vec![note], ..Default::default() };
+        booked(key, self.send_once(&request, None).await?.0)
+    }
+
+    /// Reads the participants' accounts. Declares the SETTLEMENT account if that is missing, and lifts their floors in the added currency.
     async fn accounts(&mut self, journal: &v1::Journal) -> Result<Accounts, Refusal> {
         let request = v1::ListAccountsRequest { journal: self.journal.clone(), ..Default::default() };
         let listed = self.ledger.read(&request).await?.accounts;
@@ -234,6 +257,17 @@ impl Client {
             self.append(vec![entries::declare_settlement_account(&journal.business_date)], None).await?;
         }
         let positions = rules.into_iter().filter(|rule| rule.role() == Role::Position);
+        let lacks_limit = |rule: &v1::AccountRule| {
+            has_added_currency(journal) && rule.limits.iter().all(|limit| limit.currency != ADDED_CURRENCY)
+        };
+        // The first one keeps the floor 0.
+        let lacking = Vec::from_iter(positions.clone().skip(1).filter(lacks_limit));
+        let lifts = Vec::from_iter(
+            lacking.into_iter().map(|rule| entries::lift_floor(rule.account, &journal.business_date)),
+        );
+        if !lifts.is_empty() {
+            self.attempt_anew(lifts).await?;
+        }
         Ok(positions.map(|rule| (rule.participant, rule.account)).collect())
     }
 
@@ -399,16 +433,10 @@ impl Client {
     /// Sends entries that must be booked for the round to go on.
     async fn append(&self, entries: Vec<Entry>, class: Option<Class>) -> Result<(), Refusal> {
         let key = entries.first().map(|entry| entry.key.clone()).unwrap_or_default();
-        match self.attempt(entries, class).await? {
-            Outcome::Appended { .. } => Ok(()),
-            Outcome::Refused { reason, message } => {
-                Err(Refusal::new(Reason::parse(&reason).unwrap_or(Reason::Internal), key, message))
-            }
-            other => Err(Refusal::new(Reason::OutcomeUnknown, key, format!("{other:?}"))),
-        }
+        booked(key, self.attempt(entries, class).await?)
     }
 
-    /// One operation of the history.
+    /// Sends entries, whatever becomes of them.
     async fn attempt(&self, entries: Vec<Entry>, class: Option<Class>) -> Result<Outcome, Refusal> {
         let mut request = v1::AppendRequest { journal: self.journal.clone(), entries, ..Default::default() };
         if class == Some(Class::Geo) {
@@ -417,13 +445,45 @@ impl Client {
         self.send(&request, class).await
     }
 
+    /// Sends a request, and again after it has waived each doubt that stops it.
     async fn send(&self, request: &v1::AppendRequest, class: Option<Class>) -> Result<Outcome, Refusal> {
+        let mut waived = BTreeSet::new();
+        loop {
+            let (outcome, refusal) = self.send_once(request, class).await?;
+            let named = |name| refusal.as_ref()?.metadata.get(name).cloned();
+            let Some(key) = named("whole_recovery_key").or_else(|| named("waiver_key")) else {
+                return Ok(outcome);
+            };
+            if !waived.insert(key.clone()) {
+                return Err(unexpected(format!("{key} is booked, and waives nothing: {outcome:?}")));
+            }
+            self.note(key, "the workload is random").await?;
+        }
+    }
+
+    /// One operation of the history.
+    async fn send_once(
+        &self,
+        request: &v1::AppendRequest,
+        class: Option<Class>,
+    ) -> Result<(Outcome, Option<Refusal>), Refusal> {
         let entries = request.entries.iter().map(workload::sent).collect::<Result<_, _>>()?;
         let via = self.ledger.via() + if request.net_limits { NET_MARK } else { "" };
         let op = self.recorder.invoke(CLIENT, &via, Call::Append { entries, class, records: false });
-        let outcome = self.ledger.append(request).await;
+        let (outcome, refusal) = self.ledger.append_in_full(request).await;
         self.recorder.returned(op, outcome.clone());
-        Ok(outcome)
+        Ok((outcome, refusal))
+    }
+}
+
+/// Demands a receipt for the request that begins with this key.
+fn booked(key: String, outcome: Outcome) -> Result<(), Refusal> {
+    match outcome {
+        Outcome::Appended { .. } => Ok(()),
+        Outcome::Refused { reason, message } => {
+            Err(Refusal::new(Reason::parse(&reason).unwrap_or(Reason::Internal), key, message))
+        }
+        other => Err(Refusal::new(Reason::OutcomeUnknown, key, format!("{other:?}"))),
     }
 }
 

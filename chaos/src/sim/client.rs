@@ -74,23 +74,32 @@ pub struct SimLedger {
 }
 
 impl SimLedger {
-    async fn ask(&self, wanted: Wanted) -> Outcome {
+    /// One attempt to append. A definite refusal also comes as it is, with its metadata.
+    pub(super) async fn append_in_full(&self, request: &v1::AppendRequest) -> (Outcome, Option<Refusal>) {
+        self.ask(Wanted::Append(request.clone())).await
+    }
+
+    async fn ask(&self, wanted: Wanted) -> (Outcome, Option<Refusal>) {
         let writes = matches!(wanted, Wanted::Append(_));
         let (node, _) = self.node();
         let (net, witness) = (self.net.clone(), self.witness.clone());
         let asked = self.net.ask_replica(CLIENTS, node, "client's request", move |replica| {
             serve(Desk::new(replica, &net, &witness, 0), wanted.clone())
         });
+        let mut in_full = None;
         let outcome = match timeout(self.patience, asked).await {
             Ok(Ok(Ok(outcome))) => outcome,
             Ok(Ok(Err(refusal))) if refusal.reason == Reason::OutcomeUnknown => unknown(refusal.to_string()),
-            Ok(Ok(Err(refusal))) => refused(refusal.reason, refusal.to_string()),
+            Ok(Ok(Err(refusal))) => {
+                let refusal = in_full.insert(refusal);
+                refused(refusal.reason, refusal.to_string())
+            }
             Ok(Err(why)) if why == REFUSED || !writes => refused(Reason::NoLeader, why),
             Ok(Err(why)) => unknown(why),
             Err(_) => unknown("no answer in time"),
         };
         self.net.trace().event(format_args!("a client hears {}", heard(&outcome)));
-        outcome
+        (outcome, in_full)
     }
 
     /// Asks for a new journal. False: it is not certain that there is one.
@@ -189,7 +198,7 @@ impl SimLedger {
 
 impl Ledger for SimLedger {
     async fn append(&self, request: &v1::AppendRequest) -> Outcome {
-        self.ask(Wanted::Append(request.clone())).await
+        self.append_in_full(request).await.0
     }
 
     async fn append_stream(
@@ -222,11 +231,11 @@ impl Ledger for SimLedger {
     }
 
     async fn read_head(&self, journal: &str) -> Outcome {
-        self.ask(Wanted::Head(journal.to_owned())).await
+        self.ask(Wanted::Head(journal.to_owned())).await.0
     }
 
     async fn read_behind(&self, journal: &str, known: Known) -> Outcome {
-        self.ask(Wanted::Behind(journal.to_owned(), known)).await
+        self.ask(Wanted::Behind(journal.to_owned(), known)).await.0
     }
 
     fn via(&self) -> String {

@@ -7,7 +7,8 @@
 //! | `connection` | a program's calls to the cluster, and its death |
 //! | `opening`, `paying`, `settling`, `delivering` | what the house and its programs do |
 //! | `holding` | payments in two phases, and what the banks expect of their holds |
-//! | `production` | the waivers of a production journal, and the days that follow by a calendar |
+//! | `waivers` | which overrides are needed, and the days that follow by a calendar |
+//! | `month`, `wallets` | a month of ordinary days, and a gateway's customers in it |
 //! | `intruder` | what the writer tries |
 //! | `banks`, `central_bank`, `waterfall` | the oracle |
 //!
@@ -19,11 +20,13 @@ pub(super) mod connection;
 mod delivering;
 mod holding;
 mod intruder;
+pub(super) mod month;
 pub(super) mod opening;
 pub(super) mod paying;
-mod production;
 mod script;
 mod settling;
+mod waivers;
+mod wallets;
 mod waterfall;
 
 use std::cell::{Cell, RefCell};
@@ -70,6 +73,8 @@ pub(super) const MUTANTS: [Mutant; 14] = [
 
 const JOURNAL: &str = "house";
 const DATE: &str = "2026-01-05";
+/// The time of day at which work begins.
+const MORNING_S: i64 = 9 * 3_600;
 /// The account of the default fund, whose money lies in the house's own account at the central bank.
 const FUND: &str = "fund";
 /// Far longer than the day's work takes.
@@ -83,6 +88,8 @@ struct House<'a> {
     cluster: &'a Arc<Cluster>,
     script: Script,
     root: &'a Path,
+    /// The business date that is open.
+    today: RefCell<String>,
     rng: RefCell<SmallRng>,
     banks: RefCell<Banks>,
     central_bank: RefCell<CentralBank>,
@@ -105,6 +112,10 @@ impl House<'_> {
         self.cluster.trace().event(format_args!("clearing: one more of the {what}"));
     }
 
+    fn today(&self) -> String {
+        self.today.borrow().clone()
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
@@ -123,13 +134,10 @@ impl House<'_> {
         };
         futures::future::try_join_all(left.iter_mut().map(|machine| self.deliver_the_rest(machine))).await?;
         Box::pin(self.wait_for_ends(&self.holds.take())).await?;
-        if self.script.is_production {
-            self.count("production journals");
-            Box::pin(self.check_waivers()).await?;
-            // After a takeover, the recovery may still be open.
-            if takeover.is_none() {
-                Box::pin(self.follow_calendar()).await?;
-            }
+        Box::pin(self.check_waivers()).await?;
+        // After a takeover, the recovery may still be open.
+        if takeover.is_none() {
+            Box::pin(self.follow_calendar()).await?;
         }
         self.banks.borrow().check_credits()
     }
@@ -138,7 +146,8 @@ impl House<'_> {
         self.open().await?;
         let pay = async {
             for session in &self.script.sessions {
-                Box::pin(self.pay_and_close(session)).await?;
+                Box::pin(self.pay(session)).await?;
+                self.close(session).await?;
             }
             Ok(())
         };
@@ -150,7 +159,8 @@ impl House<'_> {
             let abandoned = futures::future::try_join_all(self.script.abandoned.iter().map(&abandon));
             let ((), abandoned) = futures::future::try_join(pay, abandoned).await?;
             self.holds.borrow_mut().extend(abandoned);
-            Box::pin(self.settle()).await
+            let defaults = Box::pin(self.settle(&self.script.sessions)).await?;
+            Box::pin(self.pass_on_late_money(&defaults)).await
         };
         tokio::select! {
             biased;
@@ -206,12 +216,10 @@ impl House<'_> {
     }
 }
 
-/// Runs the clearing house of a seed. Its files lie in a temporary folder, whose name never enters the trace.
+/// Runs the clearing house of a seed.
 pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
-    let root = tempfile::tempdir()?;
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x0068_6f75_7365);
-    let script = Script::draw(&mut rng);
-    let script = if seed.is_multiple_of(2) { script.in_production() } else { script };
+    let script = Script::draw(seed, &mut rng);
     let takeover = (!script.last_payments.is_empty()).then(|| TakeoverPlan {
         city: City::Dead,
         after_ms: rng.random_range(0..600),
@@ -221,14 +229,33 @@ pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallie
         kills: Vec::new(),
         rejoin: None,
     });
-    let plan =
-        Plan { groups: 1, geo: GeoPlan::default(), takeover, faults: Vec::new(), ..Plan::of_seed(seed) };
+    let plan = Plan { takeover, ..sound_plan(seed) };
+    run_story(&plan, (script, rng), trace_file, async |house| {
+        play(house.cluster, DAY, Box::pin(house.day(plan.takeover.as_ref()))).await
+    })
+}
+
+/// A cluster with one group, in which only the story makes faults.
+fn sound_plan(seed: u64) -> Plan {
+    Plan { groups: 1, geo: GeoPlan::default(), takeover: None, faults: Vec::new(), ..Plan::of_seed(seed) }
+}
+
+/// Runs a story in a new house. Its files lie in a temporary folder, whose name never enters the trace.
+fn run_story(
+    plan: &Plan,
+    (script, rng): (Script, SmallRng),
+    trace_file: Option<&Path>,
+    story: impl AsyncFnOnce(&House<'_>) -> Outcome,
+) -> anyhow::Result<Tallied> {
+    let root = tempfile::tempdir()?;
     simulate(trace_file, async |trace| {
         panics::watch();
-        let cluster = Arc::new(Cluster::with_archive(&plan, &ArchivePlan::default(), trace.clone())?);
+        trace.skip(MORNING_S);
+        let cluster = Arc::new(Cluster::with_archive(plan, &ArchivePlan::default(), trace.clone())?);
         let house = House {
             cluster: &cluster,
             root: root.path(),
+            today: RefCell::new(DATE.into()),
             rng: RefCell::new(rng),
             banks: RefCell::default(),
             central_bank: RefCell::new(CentralBank::new(&script)),
@@ -236,7 +263,7 @@ pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallie
             seen: RefCell::default(),
             script,
         };
-        let outcome = play(&cluster, DAY, Box::pin(house.day(plan.takeover.as_ref()))).await;
+        let outcome = story(&house).await;
         Ok(Tallied { seen: house.seen.take(), ..outcome.into() })
     })
 }

@@ -55,7 +55,7 @@ use tokio::time::Instant;
 pub(super) use self::units::Unit;
 use crate::sim::counts::{Counted, Counts};
 use crate::sim::disk::{Durable, PacedDisk};
-use crate::sim::trace::{EPOCH_US, Trace};
+use crate::sim::trace::Trace;
 
 /// The most violations that are kept.
 const MAX_KEPT: usize = 20;
@@ -386,7 +386,7 @@ impl Witness {
         let since = by.regime().borrow().degraded_since;
         self.trace.event(format_args!("{entries} entries are acknowledged degraded since {since:?}"));
         let mut watched = self.group(by.id());
-        let now_us = EPOCH_US + i64::try_from(self.trace.elapsed().as_micros()).unwrap_or(i64::MAX);
+        let now_us = self.trace.now_us();
         let holds = |record| {
             let disks = &watched.disks.now;
             move |node| disks.get(&node).is_some_and(|disk| disk.durable(|held| held.knows_of(record)))

@@ -1,4 +1,4 @@
-//! The journals as one node reads them. The leader of a production journal assesses a PREPARED on these reads, as in the server.
+//! The journals as one node reads them. The leader assesses a PREPARED on these reads, as in the server.
 //!
 //! Invariant: an assessment runs within its request, so it ends with the node, and nothing here keeps a killed replica alive.
 
@@ -17,7 +17,6 @@ use tercet_replica::requests::{entries, statement};
 
 use super::client::{Answer, Desk, answered};
 use super::common::Common;
-use super::trace::EPOCH_US;
 
 pub(super) fn install_assessor(replica: &Arc<Replica>, common: &Common) {
     let weak = Arc::downgrade(replica);
@@ -179,6 +178,6 @@ impl Host for Local {
     fn warn(&self, _: &str) {}
 
     fn now_s(&self) -> i64 {
-        EPOCH_US / 1_000_000
+        self.common.net.trace().now_s()
     }
 }

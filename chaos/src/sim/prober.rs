@@ -9,12 +9,17 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
+use tercet_clearing::Journals as _;
+use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
 use tokio::time::{Instant, sleep_until};
 
 use super::client::SimLedger;
 use super::cluster::{Cluster, Unmet};
+use super::house::connection::{Connection, OPERATORS};
+use super::house::opening::{declare, rule};
 use super::plan::GROUPS_MAX;
 use crate::workload;
 
@@ -31,10 +36,18 @@ pub(super) struct Prober {
 }
 
 impl Prober {
-    /// Creates its journals.
+    /// Creates its journals and their accounts.
     pub(super) async fn new(cluster: &Arc<Cluster>) -> Result<Self, Unmet> {
         for group in cluster.common.groups() {
             cluster.make_journal(Self::journal(group), v1::DurabilityClass::City).await?;
+            let limits = vec![v1::Limit { currency: "CNY".into(), floor: Some(NO_FLOOR), ceiling: None }];
+            let unlimited = |name| {
+                declare(v1::AccountRule { limits: limits.clone(), ..rule(name, name, Role::Position) })
+            };
+            let (journal, entries) = (Self::journal(group).into(), ["payer", "payee"].map(unlimited).into());
+            let request = v1::AppendRequest { journal, entries, ..Default::default() };
+            let declared = Connection::new(cluster, OPERATORS[0], 0).append(request).await;
+            declared.map_err(|error| format!("no account is declared without any fault: {error}"))?;
         }
         Ok(Self { cluster: cluster.clone(), keys: AtomicU64::new(0) })
     }

@@ -6,15 +6,15 @@
 //! | `story` | what happens to the machines |
 //! | `operator`, `salvaging` | what the operator does at each stage of the guide |
 //! | `copies` | the old directories, and the operator's copies of them |
-//! | `production` | a timer that tries to end the sessions and dates of a production journal |
+//! | `endings` | a timer that tries to end sessions and dates |
 //! | `clients` | the payments, and the oracle |
 //!
 //! Invariant: the oracle knows only what the clients were told, and which disks the operator has not been given yet.
 
 mod clients;
 mod copies;
+mod endings;
 mod operator;
-mod production;
 mod salvaging;
 mod script;
 mod story;
@@ -157,11 +157,8 @@ mod tests {
     }
 
     #[test]
-    fn a_production_journal_ends_nothing_until_its_lost_session_is_salvaged() {
-        assert_recovers(
-            Script { is_production: true, instructs: true, ..Script::plain(Mishap::None) },
-            Mutant::RecoveryUndoubted,
-        );
+    fn a_journal_ends_nothing_until_its_lost_session_is_salvaged() {
+        assert_recovers(Script { instructs: true, ..Script::plain(Mishap::None) }, Mutant::RecoveryUndoubted);
     }
 
     #[test]

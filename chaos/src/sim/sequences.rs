@@ -2,7 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `events` | the alphabet, and the kinds of journal |
+//! | `events` | the alphabet, and the postings of programs |
 //! | `player`, `files` | what banks and programs do for each event, and the files that they send and collect |
 //! | `oracle` | judges by what the banks meant and what they were told |
 //! | `memory` | a journal without Raft, which is fast enough for all sequences |
@@ -33,6 +33,7 @@ use super::cluster::Cluster;
 use super::geo::GeoPlan;
 use super::house::connection::{Connection, OPERATORS};
 use super::plan::Plan;
+use super::trace::DAY_S;
 use super::{Outcome, simulate};
 use crate::output::{notice, print};
 use crate::report::Verdict;
@@ -58,7 +59,6 @@ pub(super) const MUTANTS: [Mutant; 12] = [
 const BATCH: usize = 32;
 /// Maximum number of violations that are shown.
 const SHOWN: usize = 20;
-const DAY_US: i64 = 86_400 * 1_000_000;
 
 /// `tercet-chaos sequences`
 #[derive(Debug, clap::Args)]
@@ -72,9 +72,6 @@ pub struct SequencesArgs {
     /// Runs them on simulated replicas, with the nodes' own search and time-outs
     #[arg(long)]
     replicas: bool,
-    /// Runs them in production journals, without any override
-    #[arg(long, conflicts_with = "only")]
-    production: bool,
     /// Begins no further sequence after this many minutes, and says how far it has got
     #[arg(long)]
     minutes: Option<u64>,
@@ -195,8 +192,8 @@ fn on_replicas(sequences: &[Sequence], folder: &Path) -> Result<Vec<Played>> {
     let mut played = Vec::new();
     simulate(None, async |trace| {
         let cluster = Arc::new(Cluster::with_archive(&plan, &ArchivePlan::default(), trace.clone())?);
-        // A production journal closes no date that has not begun, and a sequence may close two.
-        cluster.ids().filter_map(|id| cluster.node(id)).for_each(|node| node.skew(DAY_US));
+        // No date is closed before it has begun, and a sequence may close two.
+        trace.skip(DAY_S);
         cluster.form().await.map_err(anyhow::Error::msg)?;
         let connection = Connection::new(&cluster, OPERATORS[0], 0);
         for (number, sequence) in sequences.iter().enumerate() {
@@ -220,9 +217,6 @@ pub fn sequences(args: &SequencesArgs) -> Result<Verdict> {
     let deadline = args.minutes.map(|minutes| begun + Duration::from_secs(minutes.saturating_mul(60)));
     let runner = Runner { on_replicas: args.replicas, jobs: args.jobs, mutant: None, deadline };
     let explored = match &args.only {
-        None if args.production => {
-            runner.explore(Sequence::empty_production_ones(), args.length, args.after_post)?
-        }
         None => runner.explore(Sequence::empty_ones(), args.length, args.after_post)?,
         Some(only) => {
             let violation = runner.run_all(std::slice::from_ref(only))?.into_iter().find_map(Result::err);

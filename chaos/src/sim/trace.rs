@@ -6,6 +6,7 @@
 use std::fmt;
 use std::io::Write;
 use std::path::Path;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,11 +15,15 @@ use tercet_proto::canonical::Sha256;
 use tokio::time::Instant;
 
 /// The simulated wall clock at the beginning: microseconds since 1970.
-pub const EPOCH_US: i64 = 1_767_571_200_000_000;
+const EPOCH_US: i64 = 1_767_571_200_000_000;
+/// The seconds of a day.
+pub const DAY_S: i64 = 86_400;
 
 /// The events so far.
 pub struct Trace {
     start: Instant,
+    /// How far the wall clock has been set forward.
+    skipped_us: AtomicI64,
     inner: Mutex<Inner>,
 }
 
@@ -37,7 +42,7 @@ impl Trace {
     pub fn new(file: Option<&Path>) -> std::io::Result<Self> {
         let file = file.map(Stream::create).transpose()?;
         let inner = Inner { hasher: Sha256::default(), events: 0, line: String::new(), file };
-        Ok(Self { start: Instant::now(), inner: Mutex::new(inner) })
+        Ok(Self { start: Instant::now(), skipped_us: AtomicI64::new(0), inner: Mutex::new(inner) })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -47,6 +52,23 @@ impl Trace {
     /// Simulated time since the beginning.
     pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
+    }
+
+    /// The true wall clock: microseconds since 1970. It begins on 2026-01-05 at midnight.
+    pub fn now_us(&self) -> i64 {
+        let elapsed_us = i64::try_from(self.elapsed().as_micros()).unwrap_or(i64::MAX);
+        EPOCH_US + elapsed_us + self.skipped_us.load(Ordering::Relaxed)
+    }
+
+    /// The same in seconds.
+    pub fn now_s(&self) -> i64 {
+        self.now_us() / 1_000_000
+    }
+
+    /// Sets every wall clock forward by so many seconds. No timer notices it, so a night costs nothing.
+    pub fn skip(&self, seconds: i64) {
+        self.skipped_us.fetch_add(seconds * 1_000_000, Ordering::Relaxed);
+        self.event(format_args!("{seconds} s are skipped"));
     }
 
     /// Adds an event.

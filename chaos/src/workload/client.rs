@@ -8,6 +8,7 @@ use std::time::Duration;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
+use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 
@@ -63,6 +64,12 @@ impl Memory {
     }
 }
 
+/// Whether a request is refused for what it asks, and not for the state of the cluster.
+fn is_wrong(reason: &str) -> bool {
+    let as_a_whole = [Reason::Unbalanced, Reason::ConditionFailed, Reason::LevelRefused];
+    is_by_rules(reason) || as_a_whole.iter().any(|it| it.as_str() == reason)
+}
+
 impl<L: Ledger> WorkloadClient<L> {
     pub(super) async fn run(mut self) {
         let mut memory = Memory::default();
@@ -102,10 +109,12 @@ impl<L: Ledger> WorkloadClient<L> {
     }
 
     async fn append(&mut self, memory: &mut Memory) {
+        let opens = !self.common.is_open();
         // The first client ends the sessions.
-        let end = if self.number == 0 { self.common.end_of_session() } else { None };
+        let end = if self.number == 0 && !opens { self.common.end_of_session() } else { None };
         let (entries, on_refusal) = match end.clone() {
             Some(end) => (vec![end], OnRefusal::RefuseAll),
+            None if opens => (entries::opening(), OnRefusal::RefuseAll),
             None => self.choose_entries(memory),
         };
         let named: Result<Vec<Sent>, _> = entries.iter().map(entries::sent).collect();
@@ -117,8 +126,8 @@ impl<L: Ledger> WorkloadClient<L> {
             }
         };
         self.common.note(&entries);
-        // The end of a session is repeated until it is acknowledged, so it must not wait for a remote site that is lost.
-        let class = (end.is_none() && self.draw(self.plan.geo_percent)).then_some(Class::Geo);
+        // These are repeated until they are acknowledged, so they must not wait for a remote site that is lost.
+        let class = (end.is_none() && !opens && self.draw(self.plan.geo_percent)).then_some(Class::Geo);
         let durability_class = match class {
             Some(Class::Geo) => v1::DurabilityClass::Geo,
             Some(Class::City) => v1::DurabilityClass::City,
@@ -139,11 +148,13 @@ impl<L: Ledger> WorkloadClient<L> {
             self.recorder.returned(op, outcome.clone());
             if end.is_some() {
                 self.common.heard(&outcome);
+            } else if opens && matches!(outcome, Outcome::Appended { .. }) {
+                self.common.open();
             }
             self.learn(memory, &outcome).await;
             let is_done = match &outcome {
                 Outcome::Appended { .. } => end.is_some() || !self.draw(REPEAT_PERCENT),
-                Outcome::Refused { reason, .. } => reason == "KEY_CONFLICT" || is_by_rules(reason),
+                Outcome::Refused { reason, .. } => reason == "KEY_CONFLICT" || is_wrong(reason),
                 _ => false,
             };
             if is_done || self.stop.load(Ordering::Relaxed) || !self.draw(self.plan.retry_percent) {
@@ -190,7 +201,7 @@ impl<L: Ledger> WorkloadClient<L> {
             Outcome::Entries { .. } => {}
             Outcome::Refused { reason, .. } if reason == HISTORY_FORKED => memory.seen.clear(),
             // The cluster works: the entry was wrong.
-            Outcome::Refused { reason, .. } if is_by_rules(reason) => {
+            Outcome::Refused { reason, .. } if is_wrong(reason) => {
                 self.progress.unsuccessful.fetch_add(1, Ordering::Relaxed);
             }
             Outcome::Refused { .. } | Outcome::Unknown { .. } => {

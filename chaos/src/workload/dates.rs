@@ -5,10 +5,15 @@
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{Cutoff, Entry, SessionClose};
 
-/// The business date after so many cut-offs. All months have 28 days here.
+/// The business date after so many cut-offs. It skips only the leap day, so no cut-off raises a doubt.
 pub(super) fn business_date(cuts: u32) -> String {
-    let day = 4 + cuts;
-    format!("{:04}-{:02}-{:02}", 2026 + day / 336, 1 + day / 28 % 12, 1 + day % 28)
+    const MONTHS: [u32; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+    let (year, mut month, mut day) = (2026 + (4 + cuts) / 365, 0, (4 + cuts) % 365);
+    while day >= MONTHS[month] {
+        day -= MONTHS[month];
+        month += 1;
+    }
+    format!("{year:04}-{:02}-{:02}", month + 1, day + 1)
 }
 
 /// The entry that ends a session, after `ended` others.
@@ -36,7 +41,10 @@ mod tests {
     fn business_dates_follow_each_other() {
         let dates: Vec<BusinessDate> =
             (0..700).map(|cuts| BusinessDate::parse(&business_date(cuts)).expect("a date")).collect();
-        assert_eq!(dates[0].to_string(), "2026-01-05");
+        assert_eq!(
+            [0, 26, 27, 361].map(business_date),
+            ["2026-01-05", "2026-01-31", "2026-02-01", "2027-01-01"]
+        );
         assert!(dates.is_sorted_by(|one, next| one < next));
     }
 }

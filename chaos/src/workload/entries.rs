@@ -6,13 +6,14 @@
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use tercet_proto::canonical::EntryHasher;
+use tercet_proto::limits::{NO_CEILING, NO_FLOOR};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
-use tercet_proto::v1::{AccountRule, AccountsRule, DaysRule, LateRule, Limit, Link};
+use tercet_proto::v1::{AccountRule, LateRule, Limit, Link};
 
 use super::common::Common;
 use super::dates::business_date;
@@ -21,15 +22,31 @@ use crate::history::{Hash32, Sent};
 /// The journal's currencies and their digits.
 const CURRENCIES: [(&str, u32); 2] = [("CNY", 2), ("JPY", 0)];
 
-const ACCOUNTS: [&str; 12] =
-    ["SENDER", "clearing", "招商银行", "中国银行", "AB", "CD", "EF", "GH", "KL", "MN", "suspense", "费用"];
-/// The first accounts are positions of participants. They are used once an entry that declares them was sent.
+const ACCOUNTS: [&str; 14] = [
+    "SENDER",
+    "clearing",
+    "招商银行",
+    "中国银行",
+    "AB",
+    "CD",
+    "EF",
+    "GH",
+    "KL",
+    "MN",
+    "suspense",
+    "费用",
+    "wallet-1",
+    "钱包",
+];
+/// The first accounts are positions, each of its own participant.
 const POSITIONS: usize = 8;
+/// The accounts from this one on are wallets. They are declared while the clients work.
+const WALLETS: usize = 12;
 const LARGEST_AMOUNT: i64 = 1_000_000_000;
 /// How far limits lie from zero at most: some payments reach them.
 const LARGEST_LIMIT: i64 = 6 * LARGEST_AMOUNT;
 
-/// The request that makes a journal for clients of the workload: with sessions, and late payments that roll.
+/// The request that makes a journal for clients of the workload. Its late payments roll, and it has no account yet.
 #[must_use]
 pub fn journal(name: &str, class: v1::DurabilityClass) -> v1::CreateJournalRequest {
     let currencies =
@@ -39,13 +56,44 @@ pub fn journal(name: &str, class: v1::DurabilityClass) -> v1::CreateJournalReque
         currencies: currencies.to_vec(),
         default_class: class.into(),
         business_date: business_date(0),
-        accounts: AccountsRule::Free.into(),
         late: LateRule::Roll.into(),
-        days: DaysRule::Sessions.into(),
-        plain_names: false,
-        production: false,
-        salvaged: false,
+        ..Default::default()
     }
+}
+
+fn declaration(at: usize) -> AccountRule {
+    let role = match at {
+        ..POSITIONS => Role::Position,
+        WALLETS.. => Role::Customer,
+        _ if at.is_multiple_of(2) => Role::Transit,
+        _ => Role::Internal,
+    };
+    AccountRule {
+        account: ACCOUNTS[at].to_owned(),
+        participant: if role == Role::Position { format!("BANK{at}") } else { String::new() },
+        role: role.into(),
+        ..AccountRule::default()
+    }
+}
+
+/// The entries that declare all accounts but the wallets. The last position and the last INTERNAL account keep the floors of their roles.
+pub(super) fn opening() -> Vec<v1::Entry> {
+    let unlimited =
+        CURRENCIES.map(|(code, _)| Limit { currency: code.to_owned(), floor: Some(NO_FLOOR), ceiling: None });
+    let declare = |at: usize| {
+        let mut rule = declaration(at);
+        if rule.role() != Role::Transit && ![POSITIONS - 1, WALLETS - 1].contains(&at) {
+            rule.limits = unlimited.to_vec();
+        }
+        v1::Entry {
+            key: format!("{}{at}", super::OPENING),
+            kind: Kind::Account.into(),
+            business_date: business_date(0),
+            body: Some(Body::Account(Box::new(rule))),
+            ..Default::default()
+        }
+    };
+    (0..WALLETS).map(declare).collect()
 }
 
 /// A valid entry under this key.
@@ -103,18 +151,12 @@ pub(super) fn entry(key: String, payload_bytes: usize, common: &Common, random: 
 
 /// Declares an account or changes it: its limits in one currency, or its status.
 fn rule(common: &Common, random: &mut impl Rng) -> AccountRule {
-    let at = random.random_range(0..ACCOUNTS.len());
-    let account = ACCOUNTS[at].to_owned();
-    let is_position = at < POSITIONS;
-    // Some declare an account again, which is refused.
-    let declares = !common.is_declared(&account) || random.random_ratio(1, 20);
-    let role = if is_position { Role::Position } else { Role::Internal };
-    let rule = AccountRule {
-        participant: if is_position { format!("BANK{}", at / 2) } else { String::new() },
-        role: if declares { role } else { Role::Unspecified }.into(),
-        account,
-        ..AccountRule::default()
-    };
+    let undeclared = (WALLETS..ACCOUNTS.len()).find(|at| !common.is_declared(ACCOUNTS[*at]));
+    let mut rule = declaration(undeclared.unwrap_or_else(|| random.random_range(0..ACCOUNTS.len())));
+    // Some declare an account again. That is refused, unless the first declaration was.
+    if undeclared.is_none() && !random.random_ratio(1, if rule.role() == Role::Customer { 2 } else { 20 }) {
+        rule.set_role(Role::Unspecified);
+    }
     if random.random() {
         let statuses = [Status::Frozen, Status::NoDebit, Status::NoCredit, Status::Closed];
         // Most of them open accounts again, or too few would be open.
@@ -122,8 +164,9 @@ fn rule(common: &Common, random: &mut impl Rng) -> AccountRule {
         return AccountRule { status: status.unwrap_or(Status::Open).into(), ..rule };
     }
     let (currency, _) = CURRENCIES[random.random_range(0..CURRENCIES.len())];
-    let mut limit = |ratio| random.random_ratio(ratio, 4).then(|| random.random_range(0..LARGEST_LIMIT));
-    let (floor, ceiling) = (limit(3).map(|limit| -limit), limit(1));
+    let [below, above] = [(); 2].map(|()| random.random_range(0..LARGEST_LIMIT));
+    let floor = [Some(-below), Some(-below), Some(NO_FLOOR), None][random.random_range(0..4)];
+    let ceiling = [Some(above), Some(NO_CEILING), Some(NO_CEILING), None][random.random_range(0..4)];
     AccountRule { limits: vec![Limit { currency: currency.to_owned(), floor, ceiling }], ..rule }
 }
 
@@ -162,9 +205,13 @@ fn is_about(entry: &mut v1::Entry, relation: Relation, common: &Common, random: 
 fn transfer(postings: &mut Vec<v1::Posting>, common: &Common, random: &mut impl Rng) {
     let amount = random.random_range(1..=LARGEST_AMOUNT);
     let (currency, _) = CURRENCIES[random.random_range(0..CURRENCIES.len())];
-    for side in [Side::Debit, Side::Credit] {
-        let at = random.random_range(0..ACCOUNTS.len());
-        let is_usable = at >= POSITIONS || common.is_declared(ACCOUNTS[at]);
+    let mut accounts = [(); 2].map(|()| random.random_range(0..ACCOUNTS.len()));
+    // No bank funds a payment between a wallet and a position, so only a few are tried.
+    if accounts.iter().any(|at| *at >= WALLETS) && !random.random_ratio(1, 10) {
+        accounts = accounts.map(|at| if at < POSITIONS { POSITIONS } else { at });
+    }
+    for (side, at) in [Side::Debit, Side::Credit].into_iter().zip(accounts) {
+        let is_usable = common.is_declared(ACCOUNTS[at]) || random.random_ratio(1, 20);
         let account = if is_usable { ACCOUNTS[at] } else { "suspense" }.to_owned();
         postings.push(v1::Posting { account, side: side.into(), amount, currency: currency.to_owned() });
     }
@@ -191,6 +238,8 @@ mod tests {
     fn every_entry_is_valid_and_of_its_own_content() {
         let (mut random, common) = (SmallRng::seed_from_u64(1), Common::new());
         let (mut contents, mut kinds) = (BTreeSet::new(), BTreeSet::new());
+        common.note(&opening());
+        assert!(opening().iter().all(|entry| sent(entry).is_ok()));
         for number in 0..2_000 {
             let entry = match number % 100 {
                 0 => end_of_session(number / 100),

@@ -37,7 +37,7 @@ impl<L: Ledger> StreamClient<L> {
     pub(super) async fn run(mut self) {
         let mut streams = 0;
         while !self.stop.load(Ordering::Relaxed) {
-            if self.random.random_ratio(1, PAUSES) {
+            if self.random.random_ratio(1, PAUSES) && self.common.is_open() {
                 streams += 1;
                 self.send(streams).await;
             }

@@ -8,10 +8,12 @@
 mod affected;
 mod amendments;
 mod caps;
+mod limits;
 mod links;
 mod net;
 mod seals;
 mod settlement;
+mod wallets;
 
 use std::collections::BTreeMap;
 
@@ -93,6 +95,10 @@ pub struct Oracle {
     last_seal: Option<DaySeal>,
     /// The request with net limits that has not ended.
     net: Option<net::Net>,
+    /// Whether an amendment has given POSITION accounts the floor 0.
+    is_production: bool,
+    /// Whether one has given the journal every rule.
+    has_all_rules: bool,
 }
 
 fn account(posting: &Posting) -> Account {
@@ -141,6 +147,8 @@ impl Oracle {
             settling: Vec::new(),
             last_seal: None,
             net: None,
+            is_production: false,
+            has_all_rules: false,
         }
     }
 
@@ -225,6 +233,9 @@ impl Oracle {
         let is_there = !target.as_ref().is_err_and(is_missing);
         if entry.link.as_ref().is_some_and(|link| is_there && !witnessed(&link.key)) {
             return Err(Verdict::Unwitnessed);
+        }
+        if self.is_unfunded(entry) {
+            return refuse(Refused::new(Reason::Unbalanced));
         }
         let session = self.session_of(entry).and_then(|session| match &target {
             Ok(target) => self.not_before(target, session),
@@ -367,13 +378,21 @@ impl Oracle {
             return refuse(Reason::CurrencyUnknown);
         }
         // An entry with a role declares an account, one without changes it.
-        let mut account = match self.accounts.get(&rule.account) {
+        let listed = self.accounts.get(&rule.account);
+        let mut account = match listed {
             None if rule.role == 0 => return refuse(Reason::AccountUnknown),
             None => AccountRule {
                 normal_side: if rule.normal_side == 0 { Side::Credit.into() } else { rule.normal_side },
                 status: Status::Open.into(),
                 limits: Vec::new(),
                 ..(**rule).clone()
+            },
+            // It had postings when the journal was converted, and can still be declared.
+            Some(known) if known.role == 0 && rule.role != 0 => AccountRule {
+                normal_side: if rule.normal_side == 0 { Side::Credit.into() } else { rule.normal_side },
+                participant: rule.participant.clone(),
+                role: rule.role,
+                ..known.clone()
             },
             Some(_) if rule.role != 0 => return refuse(Reason::AccountConflict),
             Some(known) => known.clone(),
@@ -390,10 +409,7 @@ impl Oracle {
         if rule.status != 0 {
             account.status = rule.status;
         }
-        for limit in &rule.limits {
-            account.limits.retain(|known| known.currency != limit.currency);
-            account.limits.push(limit.clone());
-        }
+        rule.limits.iter().for_each(|limit| self.change_limit(&mut account, limit));
         let is_empty = |place: &Account| self.balance(place) == 0 && self.held(place) == (0, 0);
         let mut places = self.settings.currencies.iter().map(|one| (rule.account.clone(), one.code_text()));
         if account.status() == Status::Closed && !places.all(|place| is_empty(&place)) {
@@ -465,11 +481,10 @@ impl Oracle {
     fn beyond(&self, entry: &Entry, before: &[(i128, i128)], excesses: &[Option<i128>]) -> Option<Refused> {
         let (after, excesses_after) = (self.ranges(entry), self.excesses(entry));
         entry.postings.iter().enumerate().find_map(|(at, posting)| {
-            let rule = self.accounts.get(&posting.account)?;
-            let limit = rule.limits.iter().find(|limit| limit.currency == posting.currency)?;
+            let place = account(posting);
             let ((lowest, highest), (lower, higher)) = (before[at], after[at]);
-            let under = limit.floor.map(i128::from).filter(|floor| lower < lowest && lower < *floor);
-            let over = limit.ceiling.map(i128::from).filter(|ceiling| higher > highest && higher > *ceiling);
+            let under = self.floor(&place).filter(|floor| lower < lowest && lower < *floor);
+            let over = self.ceiling(&place).filter(|ceiling| higher > highest && higher > *ceiling);
             let short_by = under.map(|floor| floor - lower).or(over.map(|ceiling| higher - ceiling));
             let excess = excesses_after[at].filter(|excess| *excess > 0 && Some(*excess) > excesses[at]);
             let short_by = short_by.max(excess)?;

@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
 use tercet_proto::v1::{
-    AccountRule, Amendment, Currency, Day, DaySeal, Entry, Position, Posting, SessionClose, Settlement,
+    AccountRule, Amendment, Currency, Day, DaySeal, Entry, Limit, Position, Posting, SessionClose, Settlement,
 };
 
 /// The currency that an amendment adds.
@@ -20,7 +21,7 @@ pub(super) const SETTLEMENT_ACCOUNT: &str = "settlement";
 pub(super) const FINAL: &str = "final-";
 pub(super) const SEAL: &str = "seal-";
 
-/// One POSITION account of each participant.
+/// The POSITION account of each participant.
 pub(super) type Accounts = BTreeMap<String, String>;
 
 /// These kinds lie in the open session whatever their date, so the date can stay the same when an entry is repeated.
@@ -39,6 +40,7 @@ fn posting(account: &str, amount: i64, currency: &str) -> Posting {
 pub(super) fn declare_settlement_account(date: &str) -> Entry {
     let rule = AccountRule {
         account: SETTLEMENT_ACCOUNT.into(),
+        participant: "HOUSE".into(),
         role: Role::Settlement.into(),
         ..Default::default()
     };
@@ -46,9 +48,17 @@ pub(super) fn declare_settlement_account(date: &str) -> Entry {
     Entry { business_date: date.into(), ..entry }
 }
 
-pub(super) fn turn_caps_on() -> Entry {
-    let amendment = Amendment { session_caps: true, ..Amendment::default() };
-    entry("amend-caps".into(), Kind::Amendment, Body::Amendment(Box::new(amendment)))
+/// A waiver, or a decision about the conversion.
+pub(super) fn note(key: String, date: &str, reason: &str) -> Entry {
+    let payload = serde_json::json!({ "reason": reason }).to_string().into();
+    Entry { key, kind: Kind::Note.into(), business_date: date.into(), payload, ..Entry::default() }
+}
+
+/// Lets an account pay any amount in the added currency. The entry has no key yet.
+pub(super) fn lift_floor(account: String, date: &str) -> Entry {
+    let limits = vec![Limit { currency: ADDED_CURRENCY.into(), floor: Some(NO_FLOOR), ceiling: None }];
+    let rule = AccountRule { account, limits, ..Default::default() };
+    Entry { business_date: date.into(), ..entry(String::new(), Kind::Account, Body::Account(Box::new(rule))) }
 }
 
 pub(super) fn add_currency() -> Entry {
@@ -114,7 +124,7 @@ pub(super) fn finals(
     Some(parts.into_iter().enumerate().map(entry).collect())
 }
 
-pub(super) fn seal(day: &Day) -> Entry {
+pub(in crate::sim) fn seal(day: &Day) -> Entry {
     let Day { date, day_hash, previous_day_hash, .. } = day.clone();
     let key = format!("{SEAL}{date}");
     entry(key, Kind::DaySeal, Body::DaySeal(Box::new(DaySeal { date, day_hash, previous_day_hash })))

@@ -8,7 +8,7 @@ use std::path::Path;
 use tercet_iso20022::read::read_xml;
 
 use super::script::{BANKS, Payment, alias_of};
-use super::{DATE, files_in, typed};
+use super::{files_in, typed};
 use crate::sim::cluster::Unmet;
 
 /// The payee, the UETR, the currency and the amount.
@@ -32,7 +32,7 @@ fn agent(role: &str, bank: &str, uses_alias: bool) -> String {
 }
 
 /// The pacs.008 or pacs.004 of one payment or return. Its MsgId is the payment's id.
-pub(super) fn message(payment: &Payment) -> String {
+pub(super) fn message(payment: &Payment, date: &str) -> String {
     let Payment { id, tx_id, uetr, from, to, currency, amount, uses_alias, returns, .. } = payment;
     let amount = typed(*amount);
     let (kind, root, transaction) = match returns {
@@ -60,7 +60,7 @@ pub(super) fn message(payment: &Payment) -> String {
     };
     format!(
         "<Document xmlns=\"urn:iso:std:iso:20022:tech:xsd:{kind}\"><{root}><GrpHdr><MsgId>{id}</MsgId>\
-         <CreDtTm>{DATE}T09:00:00</CreDtTm><NbOfTxs>1</NbOfTxs><IntrBkSttlmDt>{DATE}</IntrBkSttlmDt>\
+         <CreDtTm>{date}T09:00:00</CreDtTm><NbOfTxs>1</NbOfTxs><IntrBkSttlmDt>{date}</IntrBkSttlmDt>\
          <SttlmInf><SttlmMtd>CLRG</SttlmMtd></SttlmInf></GrpHdr>{transaction}</{root}></Document>"
     )
 }

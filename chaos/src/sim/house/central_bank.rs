@@ -70,7 +70,7 @@ fn transfers_in(name: &str, path: &Path) -> Option<Vec<(String, Transfer)>> {
 impl CentralBank {
     pub(super) fn new(script: &Script) -> Self {
         let fund = |currency: &&str| ((HOUSE.to_owned(), (*currency).to_owned()), script.fund);
-        let waterfall = Waterfall::new(script.fund, weights().collect(), script.has_declared_accounts());
+        let waterfall = Waterfall::new(script.fund, weights().collect());
         Self { cash: script.currencies.iter().map(fund).collect(), waterfall, ..Self::default() }
     }
 
@@ -105,6 +105,20 @@ impl CentralBank {
             Some(earlier) => return Err(format!("cash: one UETR instructs {earlier:?} and {transfer:?}")),
         }
         Ok(())
+    }
+
+    /// Checks that the waiting pay-ins of each session and currency equal its pay-outs.
+    pub(super) fn check_funded(&self) -> Result<(), Unmet> {
+        let mut excesses = BTreeMap::<(u32, &str), i64>::new();
+        for one in self.waiting.iter().filter(|one| one.purpose == Purpose::Settlement) {
+            *excesses.entry((one.session, &one.currency)).or_default() += one.amount;
+        }
+        match excesses.into_iter().find(|(_, excess)| *excess != 0) {
+            Some((place, excess)) => {
+                Err(format!("cash: the pay-outs of {place:?} exceed its pay-ins by {excess}"))
+            }
+            None => Ok(()),
+        }
     }
 
     /// The largest of some waiting pay-ins fails for good. Returns it.

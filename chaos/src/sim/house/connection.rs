@@ -52,8 +52,6 @@ const ATTEMPTS: u32 = 12;
 const RUNS: u32 = 30;
 /// How many of those runs may be killed.
 const MORTAL_RUNS: u32 = 3;
-/// Noon of the business date.
-const NOW_S: i64 = 1_767_614_400;
 
 /// One run of a command.
 pub(in crate::sim) struct Connection {
@@ -287,6 +285,6 @@ impl Host for Connection {
     fn warn(&self, _: &str) {}
 
     fn now_s(&self) -> i64 {
-        NOW_S
+        self.ledger.net.trace().now_s()
     }
 }

@@ -44,7 +44,7 @@ impl House<'_> {
             journal: JOURNAL.into(),
             out: self.outbox_of(machine),
             without_originals: true,
-            begins: self.script.is_production,
+            begins: true,
             includes_city: machine.includes_city,
             void_from: machine.void_from,
             last_files: if asks { self.banks.borrow_mut().last_files() } else { Default::default() },

@@ -66,7 +66,7 @@ impl Hold {
 }
 
 impl House<'_> {
-    async fn append_as(&self, author: &str, entry: &v1::Entry) -> Result<v1::Receipt, Failure> {
+    pub(super) async fn append_as(&self, author: &str, entry: &v1::Entry) -> Result<v1::Receipt, Failure> {
         self.command(
             author,
             async |context| Ok(once::append(context.journals, JOURNAL, entry.clone()).await?),
@@ -80,8 +80,11 @@ impl House<'_> {
             (format!("{HOLD}{}-{attempt}", payment.id), payment.phases == Phases::PostedInPart);
         let mut hold =
             v1::Entry { key: key.clone(), kind: Kind::Hold.into(), ..self.entry_of(payment).await? };
-        let mut post =
-            v1::Entry { postings: hold.postings.clone(), ..entry(format!("post-{key}"), Kind::Post) };
+        let mut post = v1::Entry {
+            postings: hold.postings.clone(),
+            business_date: self.today(),
+            ..entry(format!("post-{key}"), Kind::Post)
+        };
         if has_surplus {
             hold.postings.iter_mut().for_each(|posting| posting.amount *= 2);
         }

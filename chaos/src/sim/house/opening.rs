@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tercet_clearing::records::{Tie, reservation};
+use tercet_clearing::records::Tie;
 use tercet_clearing::{Failure, once};
 use tercet_ledger::access::Table;
 use tercet_proto::v1;
@@ -50,6 +50,11 @@ pub(in crate::sim) fn rule(account: &str, participant: &str, role: Role) -> v1::
     }
 }
 
+pub(in crate::sim) fn declare(rule: v1::AccountRule) -> v1::Entry {
+    let entry = entry(format!("declare-{}", rule.account), Kind::Account);
+    v1::Entry { body: Some(Body::Account(Box::new(rule))), ..entry }
+}
+
 /// A floor that no bank's payments come near.
 pub(in crate::sim) fn wide_cap(currency: &str) -> v1::Limit {
     v1::Limit { currency: currency.into(), floor: Some(-100_000_000), ceiling: None }
@@ -63,13 +68,6 @@ impl House<'_> {
             .net
             .access()
             .send_replace(Some(Arc::new(Table::read(ACCESS).map_err(|why| why.to_string())?)));
-        let accounts = if script.is_production {
-            v1::AccountsRule::DeclaredForProduction
-        } else if script.has_declared_accounts() {
-            v1::AccountsRule::Declared
-        } else {
-            v1::AccountsRule::Free
-        };
         let journal = v1::CreateJournalRequest {
             name: JOURNAL.into(),
             currencies: script
@@ -78,27 +76,17 @@ impl House<'_> {
                 .map(|code| v1::Currency { code: (*code).into(), digits: Some(2) })
                 .collect(),
             business_date: DATE.into(),
-            accounts: accounts.into(),
-            production: script.is_production,
-            days: v1::DaysRule::Sessions.into(),
+            default_class: script.class.into(),
             ..Default::default()
         };
-        // A production journal has these rules without being asked.
         let amendment = v1::Amendment {
-            session_caps: !script.is_production,
             hold_timeout_seconds: Some(script.hold_timeout_seconds),
             own_hold_timeouts: true,
-            unique_references: script.has_unique_references && !script.is_production,
-            settle_by_account: script.settles_by_account && !script.is_production,
             ..Default::default()
         };
         let amend = v1::Entry {
             body: Some(Body::Amendment(Box::new(amendment))),
             ..entry("rules".into(), Kind::Amendment)
-        };
-        let declare = |rule: v1::AccountRule| v1::Entry {
-            body: Some(Body::Account(Box::new(rule.clone()))),
-            ..entry(format!("declare-{}", rule.account), Kind::Account)
         };
         let pay_in = |currency: &&str| v1::Entry {
             postings: postings(["fund-paid-in", FUND], script.fund, currency),
@@ -119,7 +107,11 @@ impl House<'_> {
         let reopen = |account: String| {
             let key = format!("reopen-{account}");
             let rule = v1::AccountRule { account, status: Status::Open.into(), ..Default::default() };
-            v1::Entry { body: Some(Body::Account(Box::new(rule))), ..entry(key, Kind::Account) }
+            v1::Entry {
+                body: Some(Body::Account(Box::new(rule))),
+                business_date: self.today(),
+                ..entry(key, Kind::Account)
+            }
         };
         let changes =
             request(BANKS.into_iter().flat_map(|bank| self.script.accounts_of(bank)).map(reopen).collect());
@@ -133,9 +125,12 @@ impl House<'_> {
         let mut rules = vec![
             rule("settlement", HOUSE, Role::Settlement),
             rule(FUND, "", Role::Internal),
-            rule("fund-paid-in", "", Role::Internal),
-            frozen(rule(&reservation(FUND), "", Role::Internal)),
+            rule("fund-paid-in", "", Role::Transit),
         ];
+        // The last bank was a participant under its other name before. Only the alias keeps programs from using that account.
+        let former = alias_of(BANKS[BANKS.len() - 1]);
+        let limits = self.script.currencies.iter().copied().map(wide_cap).collect();
+        rules.push(v1::AccountRule { limits, ..rule(&former, &former, Role::Position) });
         for bank in BANKS {
             for account in self.script.accounts_of(bank) {
                 let limits = self.script.currencies.iter().copied().map(wide_cap).collect();

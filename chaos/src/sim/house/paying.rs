@@ -33,7 +33,7 @@ impl Listener for Lines {
 }
 
 impl House<'_> {
-    pub(super) async fn pay_and_close(&self, session: &Session) -> Result<(), Unmet> {
+    pub(super) async fn pay(&self, session: &Session) -> Result<(), Unmet> {
         for wave in 0..2 {
             let of_channel = |at: usize| {
                 session.payments.iter().filter(move |payment| payment.channel.waves()[at] == Some(wave))
@@ -41,16 +41,15 @@ impl House<'_> {
             let (inbox, in_files) =
                 (self.path(&format!("inbox-{}-{wave}", session.number)), Vec::from_iter(of_channel(1)));
             let write = |payment: &&Payment| {
-                std::fs::write(inbox.join(format!("{}.xml", payment.id)), banks::message(payment))
+                std::fs::write(
+                    inbox.join(format!("{}.xml", payment.id)),
+                    banks::message(payment, &self.today()),
+                )
             };
             std::fs::create_dir(&inbox)
                 .and_then(|()| in_files.iter().try_for_each(write))
                 .map_err(|error| error.to_string())?;
-            let order = import::Order {
-                paths: vec![inbox],
-                any_sender: self.script.is_production,
-                ..Default::default()
-            };
+            let order = import::Order { paths: vec![inbox], any_sender: true, ..Default::default() };
             let importers = (0..2).filter(|_| !in_files.is_empty()).map(|_| self.import(&order, &in_files));
             try_join!(
                 try_join_all(of_channel(0).map(|payment| self.send(payment))),
@@ -61,6 +60,10 @@ impl House<'_> {
             self.banks.borrow().check_accepted(payment)?;
             self.count(if payment.returns.is_some() { "returns" } else { "payments" });
         }
+        Ok(())
+    }
+
+    pub(super) async fn close(&self, session: &Session) -> Result<(), Unmet> {
         let closed = self.command(OPERATORS[0], async |context| {
             let append = |entry| once::append(context.journals, JOURNAL, entry);
             match once::append_named(context.journals, ends::close_entry(session.number, DATE), append).await
@@ -91,7 +94,7 @@ impl House<'_> {
         Ok(())
     }
 
-    /// A program books a payment. If the payer's other name is refused, it uses one of the payer's accounts.
+    /// A program books a payment. The payer's other name must be refused, and then it uses one of the payer's accounts.
     pub(super) async fn send(&self, payment: &Payment) -> Result<(), Unmet> {
         self.pause(100).await;
         if payment.phases != Phases::One {
@@ -106,13 +109,16 @@ impl House<'_> {
                     // An earlier run may have booked it on the account.
                     Err(error)
                         if once::is_refused_as(&error, Reason::AccountUnknown)
+                            || once::is_refused_as(&error, Reason::AccountFrozen)
                             || once::is_key_used(&error) => {}
-                    answer => return Ok(answer?),
+                    answer => return Ok(answer.map(|_| None)?),
                 }
             }
-            Ok(once::append(context.journals, JOURNAL, own.clone()).await?)
+            Ok(Some(once::append(context.journals, JOURNAL, own.clone()).await?))
         });
-        let answer = sent.await.map(|receipt| receipt.key).map_err(|failure| failure.message);
+        let sent =
+            sent.await.transpose().ok_or_else(|| format!("alias: {} is booked on an alias", payment.id))?;
+        let answer = sent.map(|receipt| receipt.key).map_err(|failure| failure.message);
         if answer.is_err() {
             self.count("duplicates refused by the ledger");
         }
@@ -138,6 +144,7 @@ impl House<'_> {
                 payment.currency,
             ),
             references: Some(references.clone()),
+            business_date: self.today(),
             ..entry(format!("gateway-{}", payment.id), Kind::Payment)
         };
         if let Some((bank, fee)) = payment.fee {

@@ -3,6 +3,7 @@
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
+use tercet_proto::v1::DurabilityClass;
 
 /// With two defaulters and two survivors that fail, one bank is still left to pay.
 pub(super) const BANKS: [&str; 5] = ["AAAACNBJ", "BBBBCNSH", "CCCCCNGZ", "DDDDCNBJ", "EEEECNSZ"];
@@ -18,7 +19,6 @@ pub(super) enum Channel {
     Program,
     File,
     ProgramThenFile,
-    /// The last two are safe only with unique references.
     FileThenProgram,
     BothAtOnce,
 }
@@ -100,9 +100,7 @@ pub(super) struct Session {
 
 #[derive(Debug)]
 pub(super) struct Script {
-    pub(super) is_production: bool,
-    pub(super) has_unique_references: bool,
-    pub(super) settles_by_account: bool,
+    pub(super) class: DurabilityClass,
     pub(super) currencies: &'static [&'static str],
     /// The number of POSITION accounts of each bank.
     accounts: [usize; BANKS.len()],
@@ -124,17 +122,21 @@ fn pick<T: Copy, const N: usize>(rng: &mut SmallRng, choices: [T; N]) -> T {
     choices[rng.random_range(0..N)]
 }
 
+fn draw_channel(rng: &mut SmallRng) -> Channel {
+    use Channel::{BothAtOnce, File, FileThenProgram, Program, ProgramThenFile};
+    pick(rng, [Program, File, ProgramThenFile, FileThenProgram, BothAtOnce])
+}
+
 /// A bank's member id, which is declared as its alias.
 pub(super) fn alias_of(bank: &str) -> String {
     format!("1021000999{}", bank.bytes().next().unwrap_or_default())
 }
 
 impl Script {
-    pub(super) fn draw(rng: &mut SmallRng) -> Self {
+    /// Even seeds have the default class.
+    pub(super) fn draw(seed: u64, rng: &mut SmallRng) -> Self {
         let mut script = Self {
-            is_production: false,
-            has_unique_references: rng.random_ratio(2, 3),
-            settles_by_account: rng.random(),
+            class: if seed.is_multiple_of(2) { DurabilityClass::Geo } else { DurabilityClass::City },
             currencies: pick(rng, [&["CNY"][..], &["CNY", "USD"]]),
             accounts: BANKS.map(|_| pick(rng, [1, 1, 2, 3])),
             fund: pick(rng, [0, 3_000, 3_000, 1_000_000]),
@@ -155,19 +157,8 @@ impl Script {
             script.last_payments.push(Payment { channel: Channel::Program, ..payment });
         }
         script.abandoned = (0..3).map(|at| script.draw_payment(rng, format!("A-{at}"))).collect();
-        // Without declared accounts, only a cover that begins after another one must know of its defaulter.
-        script.covers_in_turn = !script.has_declared_accounts() && rng.random();
+        script.covers_in_turn = rng.random_ratio(1, 4);
         script
-    }
-
-    /// The same day in a production journal.
-    pub(super) fn in_production(self) -> Self {
-        Self { is_production: true, has_unique_references: true, settles_by_account: true, ..self }
-    }
-
-    /// Without unique references, only declared accounts keep programs from posting to an alias.
-    pub(super) const fn has_declared_accounts(&self) -> bool {
-        self.is_production || !self.has_unique_references
     }
 
     /// A bank's POSITION accounts.
@@ -177,7 +168,7 @@ impl Script {
         (1..=count).map(|at| if at == 1 { bank.to_owned() } else { format!("{bank}-{at}") }).collect()
     }
 
-    fn draw_session(&self, rng: &mut SmallRng, number: u32) -> Session {
+    pub(super) fn draw_session(&self, rng: &mut SmallRng, number: u32) -> Session {
         let mut payments: Vec<Payment> = Vec::new();
         for at in 0..rng.random_range(5..12) {
             let mut payment = self.draw_payment(rng, format!("P{number}-{at}"));
@@ -215,7 +206,7 @@ impl Script {
                     from: original.to,
                     to: original.from,
                     amount: original.amount / 3,
-                    channel: self.draw_channel(rng),
+                    channel: draw_channel(rng),
                     phases: Phases::One,
                     uses_alias: false,
                     fee: None,
@@ -234,12 +225,6 @@ impl Script {
         Session { number, payments, is_settled_by_program: default.is_none() && rng.random(), default }
     }
 
-    fn draw_channel(&self, rng: &mut SmallRng) -> Channel {
-        use Channel::{BothAtOnce, File, FileThenProgram, Program, ProgramThenFile};
-        let safe = if self.has_unique_references { 5 } else { 3 };
-        [Program, File, ProgramThenFile, FileThenProgram, BothAtOnce][rng.random_range(0..safe)]
-    }
-
     pub(super) fn draw_payment(&self, rng: &mut SmallRng, id: String) -> Payment {
         let from = rng.random_range(0..BANKS.len());
         Payment {
@@ -250,7 +235,7 @@ impl Script {
             to: BANKS[(from + rng.random_range(1..BANKS.len())) % BANKS.len()],
             currency: self.currencies[rng.random_range(0..self.currencies.len())],
             amount: rng.random_range(100..20_000),
-            channel: self.draw_channel(rng),
+            channel: draw_channel(rng),
             phases: match rng.random_range(0..10) {
                 0..3 => Phases::PostedAtOnce,
                 3 => Phases::PostedLate,

@@ -6,7 +6,7 @@ use futures::future::{try_join, try_join_all};
 use futures::join;
 use tercet_clearing::overrides::Finding;
 use tercet_clearing::settle::{self, CoverOrder, Order, RepayOrder};
-use tercet_clearing::{Context, Failure, FailureKind};
+use tercet_clearing::{Context, Failure};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
@@ -63,7 +63,7 @@ impl House<'_> {
         }
     }
 
-    /// Adds the override that a refusal asks for: in a production journal, only the doubt that it names. False: there is none to add.
+    /// Overrides the doubt that a refusal names. False: there is none to add.
     fn add_override(&self, order: &mut Order, failure: &Failure) -> bool {
         let named = failure.refusal.as_deref().and_then(Finding::behind);
         let Some(finding) = named.filter(|it| !order.overrides.allows(it.doubt)) else { return false };
@@ -95,13 +95,14 @@ impl House<'_> {
         })
     }
 
-    pub(super) async fn settle(&self) -> Result<(), Unmet> {
-        let sessions = &self.script.sessions;
+    /// Settles some sessions at the same time. Returns the pay-ins that have failed, and are covered.
+    pub(super) async fn settle(&self, sessions: &[Session]) -> Result<Vec<(NonPayment, Transfer)>, Unmet> {
         let shares: String = weights().map(|(bank, share)| format!("{bank},{share}\n")).collect();
         std::fs::write(self.path("shares.csv"), format!("participant,share\n{shares}"))
             .map_err(|error| error.to_string())?;
         try_join_all(sessions.iter().map(|session| self.prepare(session))).await?;
         self.instruct()?;
+        self.central_bank.borrow().check_funded()?;
         let fail = |session: &Session| {
             let default = session.default?;
             let is_meant =
@@ -111,11 +112,17 @@ impl House<'_> {
         let defaults: Vec<_> = sessions.iter().filter_map(fail).collect();
         Box::pin(self.cover_defaults(&defaults)).await?;
         self.central_bank.borrow_mut().execute()?;
-        try_join_all(sessions.iter().map(|session| self.finalise(session))).await?;
-        self.check_cash().await?;
+        for session in sessions {
+            Box::pin(self.finalise(session)).await?;
+        }
+        self.check_cash().await.map(|()| defaults)
+    }
+
+    /// The defaulters pay as much as the script says.
+    pub(super) async fn pass_on_late_money(&self, defaults: &[(NonPayment, Transfer)]) -> Result<(), Unmet> {
         try_join_all(defaults.iter().map(|(default, failed)| self.repay_late(*default, failed, 0..1)))
             .await?;
-        if let [(first_default, first), (second_default, second)] = &defaults[..] {
+        if let [(first_default, first), (second_default, second)] = defaults {
             Box::pin(self.misquote(*first_default, first, second)).await?;
             Box::pin(self.misquote(*second_default, second, first)).await?;
         }
@@ -144,12 +151,16 @@ impl House<'_> {
         central_bank.waterfall.check_shares()
     }
 
-    async fn check_cash(&self) -> Result<(), Unmet> {
+    pub(super) async fn listed_accounts(&self) -> Result<Vec<v1::Account>, Unmet> {
         let request =
             v1::ListAccountsRequest { journal: JOURNAL.into(), page_size: 100, ..Default::default() };
         let page =
             self.command(OPERATORS[0], async |context| Ok(context.journals.accounts_page(&request).await?));
-        let accounts = page.await.map_err(blocked("reading the accounts"))?.accounts;
+        Ok(page.await.map_err(blocked("reading the accounts"))?.accounts)
+    }
+
+    async fn check_cash(&self) -> Result<(), Unmet> {
+        let accounts = self.listed_accounts().await?;
         self.central_bank.borrow().check(&self.script, &self.banks.borrow(), &accounts)
     }
 
@@ -179,8 +190,8 @@ impl House<'_> {
     async fn say_final(&self, operator: usize, session: u32, currency: Option<&str>) -> Result<u64, Unmet> {
         let (order, reference) = (self.order(operator, session, currency), format!("RTGS-{session}"));
         self.pause(40).await;
-        let reached = self.command(OPERATORS[operator], async |context| {
-            settle::finalise(context, &order, &reference, &[]).await
+        let reached = self.insist(operator, order, async |context, order| {
+            settle::finalise(context, order, &reference, &[]).await
         });
         Ok(reached.await.map_err(blocked("settle final"))?.first().map_or(0, |reached| reached.seq))
     }
@@ -278,7 +289,7 @@ impl House<'_> {
         };
         self.pause(10).await;
         let covered =
-            self.command(OPERATORS[operator], async |context| settle::cover(context, &order, &args).await);
+            self.insist(operator, order, async |context, order| settle::cover(context, order, &args).await);
         Ok(covered.await?.done.seq)
     }
 
@@ -329,9 +340,7 @@ impl House<'_> {
                 self.command(OPERATORS[1], async |context| settle::repay(context, &order, &args).await).await;
             // The operator overrides other risks as usual, but stops at one that names the reference.
             let overrides = tried.is_err_and(|failure| {
-                failure.message.contains("--anyway")
-                    && !failure.message.contains(&args.reference)
-                    && self.add_override(&mut order, &failure)
+                !failure.message.contains(&args.reference) && self.add_override(&mut order, &failure)
             });
             if !overrides {
                 break;

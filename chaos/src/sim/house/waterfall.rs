@@ -81,7 +81,6 @@ pub(super) struct Waterfall {
     /// What the fund holds at first, in each currency.
     fund: i64,
     weights: Amounts,
-    has_declared_accounts: bool,
     /// Sorted by seq.
     losses: Vec<Loss>,
     late_payments: Vec<LatePayment>,
@@ -111,8 +110,8 @@ fn apportion(amount: i64, weights: &Amounts) -> Amounts {
 }
 
 impl Waterfall {
-    pub(super) fn new(fund: i64, weights: Amounts, has_declared_accounts: bool) -> Self {
-        Self { fund, weights, has_declared_accounts, ..Self::default() }
+    pub(super) fn new(fund: i64, weights: Amounts) -> Self {
+        Self { fund, weights, ..Self::default() }
     }
 
     /// The seq of the newest cover, or 0.
@@ -154,11 +153,11 @@ impl Waterfall {
     pub(super) fn check_shares(&self) -> Result<(), Unmet> {
         for (at, loss) in self.losses.iter().enumerate() {
             let earlier = &self.losses[..at];
-            // A cover may miss a default that is booked while it runs. With declared accounts, that bank must still get no share.
+            // A cover may miss a default that is booked while it runs. That bank must still get no share.
             let ended = earlier.partition_point(|other| other.seq <= loss.begun_after);
             let is_explained = (ended..=at).any(|seen| self.shares_of(loss, &earlier[..seen]) == loss.shares);
             let charges_defaulter = earlier.iter().any(|other| loss.shares.contains_key(&other.defaulter));
-            if !is_explained || (charges_defaulter && self.has_declared_accounts) {
+            if !is_explained || charges_defaulter {
                 return Err(format!(
                     "waterfall: {loss:?} should have the shares {:?}",
                     self.shares_of(loss, earlier)
@@ -242,16 +241,15 @@ mod tests {
         LatePayment { session, defaulter: "A".into(), amount, reference: "RTGS-4790".into() }
     }
 
-    fn after_default_of_a(has_declared_accounts: bool) -> Waterfall {
-        let mut waterfall =
-            Waterfall::new(0, amounts(&[("A", 1), ("B", 1), ("C", 1)]), has_declared_accounts);
+    fn after_default_of_a() -> Waterfall {
+        let mut waterfall = Waterfall::new(0, amounts(&[("A", 1), ("B", 1), ("C", 1)]));
         waterfall.record_loss(loss(1, "A", 100, &[("B", 50), ("C", 50)]));
         waterfall
     }
 
     #[test]
     fn it_finds_the_figures_of_the_manual() {
-        let mut waterfall = Waterfall::new(30_000, amounts(&[("A", 3), ("B", 2), ("C", 1)]), true);
+        let mut waterfall = Waterfall::new(30_000, amounts(&[("A", 3), ("B", 2), ("C", 1)]));
         waterfall.record_loss(loss(1, "A", 50_000, &[("B", 13_333), ("C", 6_667)]));
         assert_eq!(waterfall.check_shares(), Ok(()));
         waterfall.record_late_payment(late(1, 25_000));
@@ -264,7 +262,7 @@ mod tests {
 
     #[test]
     fn an_unpaid_share_is_set_off_and_a_payment_repays_one_session() {
-        let mut waterfall = after_default_of_a(true);
+        let mut waterfall = after_default_of_a();
         waterfall.record_loss(loss(2, "B", 50, &[("C", 50)]));
         waterfall.record_loss(Loss { session: 2, ..loss(3, "A", 300, &[("C", 300)]) });
         waterfall.record_late_payment(late(1, 100));
@@ -275,17 +273,13 @@ mod tests {
     }
 
     #[test]
-    fn a_defaulter_gets_a_share_only_from_a_concurrent_cover_without_declared_accounts() {
-        for (has_declared_accounts, begun_after, is_allowed) in
-            [(true, 1, false), (true, 0, false), (false, 1, false), (false, 0, true)]
-        {
-            let mut waterfall = after_default_of_a(has_declared_accounts);
-            waterfall.record_loss(Loss {
-                session: 2,
-                begun_after,
-                ..loss(2, "B", 11, &[("A", 6), ("C", 5)])
-            });
-            assert_eq!(waterfall.check_shares().is_ok(), is_allowed, "{has_declared_accounts} {begun_after}");
+    fn a_defaulter_gets_no_share_even_from_a_concurrent_cover() {
+        for begun_after in [0, 1] {
+            for (shares, is_allowed) in [(&[("A", 6), ("C", 5)][..], false), (&[("C", 11)], true)] {
+                let mut waterfall = after_default_of_a();
+                waterfall.record_loss(Loss { session: 2, begun_after, ..loss(2, "B", 11, shares) });
+                assert_eq!(waterfall.check_shares().is_ok(), is_allowed, "{shares:?} {begun_after}");
+            }
         }
     }
 }

@@ -30,7 +30,6 @@ use crate::sim::folder::{Directory, WatchedFolder};
 use crate::sim::local::install_assessor;
 use crate::sim::net::Door;
 use crate::sim::standing::Standings;
-use crate::sim::trace::EPOCH_US;
 use crate::sim::variation::Variation;
 
 /// How often nodes greet each other, whatever their state.
@@ -235,7 +234,7 @@ impl SimNode {
             incarnation: state.incarnation,
             silence: Duration::from_millis(common.topology.timing().election_max_ms * 5),
         };
-        let (begun, skew_us) = (common.begun, self.skew_us.clone());
+        let (net, skew_us) = (common.net.clone(), self.skew_us.clone());
         let reports = Arc::new(Told {
             name: self.name.clone(),
             trace: common.net.trace_handle(),
@@ -255,10 +254,7 @@ impl SimNode {
             ledgers,
             proofs: state.proofs.clone(),
             peers: Transport::Carried(Arc::new(carrier)),
-            clock: Arc::new(move || {
-                let elapsed_us = i64::try_from(begun.elapsed().as_micros()).unwrap_or(i64::MAX);
-                EPOCH_US + elapsed_us + skew_us.load(Ordering::Relaxed)
-            }),
+            clock: Arc::new(move || net.trace().now_us() + skew_us.load(Ordering::Relaxed)),
             free_bytes: Arc::new(move || disk.free_bytes()),
             reports,
             epochs: state.epochs.clone(),

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::{Recovery, blocked};
 use crate::sim::cluster::Unmet;
 use crate::sim::house::connection::ACCESS;
-use crate::sim::house::opening::{entry, postings, rule, wide_cap};
+use crate::sim::house::opening::{declare, entry, postings, rule, wide_cap};
 
 /// The journals for ordinary payments. With two groups, each has one.
 pub(super) const JOURNALS: [&str; 2] = ["first", "second"];
@@ -82,29 +82,27 @@ impl Recovery<'_> {
                 body: Some(Body::Amendment(Box::new(amendment))),
                 ..entry("rules".into(), Kind::Amendment)
             };
-            let mut request = v1::CreateJournalRequest {
+            let request = v1::CreateJournalRequest {
                 name: name.into(),
                 currencies: vec![v1::Currency { code: "CNY".into(), digits: Some(2) }],
                 business_date: amend.business_date.clone(),
-                days: v1::DaysRule::Sessions.into(),
+                // The story asks for class `geo` with each request that must not be lost.
                 default_class: DurabilityClass::City.into(),
                 ..Default::default()
             };
-            if self.script.is_production && name == NETTED {
-                request.set_accounts(v1::AccountsRule::DeclaredForProduction);
-            }
             connection.create_journal(request).await.map_err(blocked("creating a journal"))?;
             once::append(&connection, name, amend).await.map_err(blocked("amending a journal"))?;
-        }
-        let limits = Vec::from_iter(self.script.is_production.then(|| wide_cap("CNY")));
-        let banks =
-            BANKS.map(|bank| v1::AccountRule { limits: limits.clone(), ..rule(bank, bank, Role::Position) });
-        for rule in banks.into_iter().chain([rule("settlement", "HOUSCNBJ", Role::Settlement)]) {
-            let declare = v1::Entry {
-                body: Some(Body::Account(Box::new(rule.clone()))),
-                ..entry(rule.account, Kind::Account)
+            let banks = BANKS.map(|bank| v1::AccountRule {
+                limits: vec![wide_cap("CNY")],
+                ..rule(bank, bank, Role::Position)
+            });
+            let rules = banks.into_iter().chain([rule("settlement", "HOUSCNBJ", Role::Settlement)]);
+            let request = v1::AppendRequest {
+                journal: name.into(),
+                entries: rules.map(declare).collect(),
+                ..Default::default()
             };
-            once::append(&connection, NETTED, declare).await.map_err(blocked("declaring an account"))?;
+            connection.append(request).await.map_err(blocked("declaring the accounts"))?;
         }
         self.set_access(ACCESS.to_owned()).await
     }

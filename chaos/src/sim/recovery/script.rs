@@ -58,8 +58,6 @@ pub(super) struct Script {
     pub(super) has_second_disaster: bool,
     /// The operator makes bad copies at first, calls them final, and kills salvages.
     pub(super) is_careless: bool,
-    /// The journal whose session may be instructed is a production journal.
-    pub(super) is_production: bool,
 }
 
 impl Script {
@@ -74,7 +72,6 @@ impl Script {
             denies_key: false,
             has_second_disaster: false,
             is_careless: false,
-            is_production: false,
         }
     }
 
@@ -90,7 +87,6 @@ impl Script {
             denies_key: rng.random_ratio(1, 3),
             has_second_disaster: rng.random_ratio(1, 4),
             is_careless: rng.random_ratio(3, 4),
-            is_production: rng.random(),
             ..plain
         }
     }

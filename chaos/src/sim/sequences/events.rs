@@ -1,4 +1,4 @@
-//! What can happen to one payment of 100.00 from bank A to bank B, and the kinds of journal in which it happens.
+//! What can happen to one payment of 100.00 from bank A to bank B, and the postings with which programs book it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -59,40 +59,22 @@ pub(super) enum Legs {
     Shared,
 }
 
-/// Events, and the journal that they happen in.
+/// Events, and how programs book in them.
 #[derive(Debug, Clone)]
 pub(super) struct Sequence {
-    /// It implies unique references.
-    pub(super) is_production: bool,
-    pub(super) has_unique_references: bool,
     pub(super) legs: Legs,
     pub(super) events: Vec<Event>,
 }
 
 impl Sequence {
-    /// One for each kind of journal.
+    /// One for each kind of postings.
     pub(super) fn empty_ones() -> Vec<Self> {
-        let unique = Legs::value_variants().iter().map(|legs| (true, *legs));
-        let kinds = unique.chain([(false, Legs::Two), (false, Legs::PayeeFee)]);
-        kinds
-            .map(|(has_unique_references, legs)| Self {
-                is_production: false,
-                has_unique_references,
-                legs,
-                events: Vec::new(),
-            })
-            .collect()
+        Legs::value_variants().iter().map(|legs| Self { legs: *legs, events: Vec::new() }).collect()
     }
 
-    /// One for each kind of production journal.
-    pub(super) fn empty_production_ones() -> Vec<Self> {
-        let unique = Self::empty_ones().into_iter().filter(|empty| empty.has_unique_references);
-        unique.map(|empty| Self { is_production: true, ..empty }).collect()
-    }
-
-    /// Whether its kind of journal gets the longer sequences that begin with a hold and a POST.
+    /// Whether it gets the longer sequences that begin with a hold and a POST.
     pub(super) fn explores_holds(&self) -> bool {
-        self.legs == Legs::Two || self.has_unique_references && self.legs != Legs::Shared
+        self.legs != Legs::Shared
     }
 
     pub(super) fn followed_by(&self, event: Event) -> Self {
@@ -106,14 +88,7 @@ fn name(value: &impl ValueEnum) -> String {
 
 impl fmt::Display for Sequence {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let journal = if self.is_production {
-            "production"
-        } else if self.has_unique_references {
-            "unique"
-        } else {
-            "plain"
-        };
-        write!(out, "{journal} {}", name(&self.legs))?;
+        out.write_str(&name(&self.legs))?;
         self.events.iter().try_for_each(|event| write!(out, " {}", name(event)))
     }
 }
@@ -122,14 +97,10 @@ impl FromStr for Sequence {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let [journal @ ("production" | "unique" | "plain"), legs, events @ ..] =
-            &Vec::from_iter(text.split_whitespace())[..]
-        else {
-            return Err("a sequence is written like this: unique payer-fee hold post return-file".to_owned());
+        let [legs, events @ ..] = &Vec::from_iter(text.split_whitespace())[..] else {
+            return Err("a sequence is written like this: payer-fee hold post return-file".to_owned());
         };
         Ok(Self {
-            is_production: *journal == "production",
-            has_unique_references: *journal != "plain",
             legs: ValueEnum::from_str(legs, false)?,
             events: events.iter().map(|event| ValueEnum::from_str(event, false)).collect::<Result<_, _>>()?,
         })

@@ -9,11 +9,11 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, future};
 use tercet_clearing::records::timeout_key;
 use tercet_clearing::{Host, Journals, Reply};
+use tercet_ledger::conversion;
 use tercet_ledger::ledger::{
     Command, EntryOutcome, HeldReturn, IndexFault, KeyIndex, Ledger, Outcome, PreparedCommand,
     ProposalBuilder, ProposalHeader,
 };
-use tercet_ledger::records::PRODUCTION;
 use tercet_proto::canonical::{EntryHasher, JournalSettings};
 use tercet_proto::client::{ClientError, Found, Statement};
 use tercet_proto::reason::Reason;
@@ -258,21 +258,18 @@ impl Journals for Memory {
                 &request,
             )?))?)?;
             state.name.clone_from(&request.name);
-            if request.production {
-                let amendment = v1::Amendment { production: true, ..Default::default() };
-                let first = v1::Entry {
-                    key: PRODUCTION.into(),
-                    kind: Kind::Amendment.into(),
-                    business_date: request.business_date,
-                    body: Some(Body::Amendment(amendment.into())),
-                    ..Default::default()
-                };
-                state.append(v1::AppendRequest {
-                    journal: request.name,
-                    entries: vec![first],
-                    ..Default::default()
-                })?;
-            }
+            let first = v1::Entry {
+                key: conversion::amendment_key(1),
+                kind: Kind::Amendment.into(),
+                business_date: request.business_date,
+                body: Some(Body::Amendment(conversion::amendment(&[]).into())),
+                ..Default::default()
+            };
+            state.append(v1::AppendRequest {
+                journal: request.name,
+                entries: vec![first],
+                ..Default::default()
+            })?;
             state.journal()
         })
     }

@@ -1,8 +1,7 @@
 //! Judges a sequence by what the banks meant and what they were told. It knows none of Tercet's rules.
 //!
 //! It demands that each name moves money once, that a true first instruction is accepted, that only pending answers change, that balances
-//! and deliveries equal what was accepted, and that an enquiry finds each movement on its date. Without unique references, only a file
-//! is kept from repeating a name.
+//! and deliveries equal what was accepted, and that an enquiry finds each movement on its date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,13 +111,10 @@ impl Oracle {
         let is_unclear = it.is_file
             && back > 0
             && (self.roots > 1 || sequence.legs == Legs::Shared && self.paid_by_programs > 0);
-        let is_guarded = sequence.has_unique_references || it.is_file && !is_unclear;
         demand(is_possible || !is_accepted, || {
             format!("unpaid: {label} gives back what its receiver has not paid")
         })?;
-        demand(!(is_repetition && is_guarded && is_accepted), || {
-            format!("once: {label} repeats a name, and is accepted")
-        })?;
+        demand(!(is_repetition && is_accepted), || format!("once: {label} repeats a name, and is accepted"))?;
         let is_due = is_possible && !is_repetition && it.is_timely && !is_unclear;
         demand(!is_due || is_accepted, || {
             format!("true: {label} is a true first instruction, and is {answer:?}")

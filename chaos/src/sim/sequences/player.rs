@@ -108,21 +108,14 @@ impl<'a> Player<'a> {
 
     /// Makes the journal as the manual advises.
     async fn open(&self) -> Step {
-        let production = self.sequence.is_production;
-        let accounts =
-            if production { v1::AccountsRule::DeclaredForProduction } else { v1::AccountsRule::Declared };
         let journal = v1::CreateJournalRequest {
             name: self.journal.to_owned(),
             currencies: vec![v1::Currency { code: "CNY".into(), digits: Some(2) }],
             business_date: DATES[0].into(),
-            accounts: accounts.into(),
-            production,
-            days: v1::DaysRule::Sessions.into(),
             ..Default::default()
         };
         self.context.journals.create_journal(journal).await.map_err(failed)?;
         let amendment = v1::Amendment {
-            unique_references: self.sequence.has_unique_references && !production,
             hold_timeout_seconds: HOLD_TIMEOUT.as_secs().try_into().ok(),
             ..Default::default()
         };
@@ -134,7 +127,7 @@ impl<'a> Player<'a> {
         let declare = |account: &str, participant: &str, role: Role| {
             let (account, participant) = (account.to_owned(), participant.to_owned());
             let entry = self.entry(&account, Kind::Account);
-            let limits = Vec::from_iter((production && role == Role::Position).then(|| wide_cap("CNY")));
+            let limits = Vec::from_iter((role == Role::Position).then(|| wide_cap("CNY")));
             let rule =
                 v1::AccountRule { account, participant, limits, role: role.into(), ..Default::default() };
             v1::Entry { body: Some(Body::Account(rule.into())), ..entry }
@@ -154,7 +147,7 @@ impl<'a> Player<'a> {
         if let Some(text) = files::file_of(event, &label, DATES[self.day]) {
             let path = self.folder.join("inbox").join(&label);
             std::fs::write(&path, text).map_err(failed)?;
-            if self.sequence.is_production && event == Event::Row {
+            if event == Event::Row {
                 std::fs::write(path.with_extension("done"), "").map_err(failed)?;
             }
             self.inbox.insert(label, (event, self.day));
@@ -301,7 +294,7 @@ impl<'a> Player<'a> {
         let order = import::Order {
             paths: vec![path],
             payload: Some(Payload::Full),
-            any_sender: self.sequence.is_production,
+            any_sender: true,
             ..Default::default()
         };
         let mut lines = Lines::default();
@@ -360,7 +353,7 @@ impl<'a> Player<'a> {
         let order = deliver::Order {
             journal: journal.clone(),
             out: self.folder.join("outbox"),
-            begins: self.sequence.is_production,
+            begins: true,
             ..Default::default()
         };
         Box::pin(deliver::deliver(self.context, &order)).await.and_then(|it| it.ended).map_err(failed)?;

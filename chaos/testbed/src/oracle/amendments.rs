@@ -1,4 +1,4 @@
-//! Amendments: added currencies, and the moment from which session caps hold.
+//! Amendments: added currencies, the journal's rules, and the moment from which session caps hold.
 //!
 //! Invariant: what is so already stays as it is.
 
@@ -42,7 +42,12 @@ impl Oracle {
             }
         }
         self.settings.currencies = currencies;
-        if amendment.session_caps && self.caps_from.is_none() {
+        self.is_production |= amendment.production;
+        if amendment.all_rules && !self.has_all_rules {
+            self.take_all_rules(amendment.keeps_unlimited);
+        }
+        let asks_for_caps = amendment.session_caps || self.is_production && self.settings.rules.has_sessions;
+        if asks_for_caps && self.caps_from.is_none() {
             let (open, _) = self.open();
             let has_postings = self.positions.keys().any(|(session, ..)| *session == open);
             self.caps_from = Some(if has_postings { number(self.sessions.len()) } else { open });

@@ -46,9 +46,4 @@ impl Oracle {
         let debts: i128 = nets.iter().chain([&base]).map(|net| (-net).max(0)).sum();
         Some(debts + self.held(place).0 - cap)
     }
-
-    fn floor(&self, (account, currency): &Account) -> Option<i128> {
-        let limit = self.accounts.get(account)?.limits.iter().find(|limit| limit.currency == *currency)?;
-        limit.floor.map(i128::from)
-    }
 }

@@ -1,4 +1,4 @@
-//! A timer without any waiver tries to end the session and the date of the production journal.
+//! A timer without any waiver tries to end the session and the date of the journal that is settled.
 //!
 //! Invariant: it is refused while a lost history waits for its salvage, and succeeds once the recovery is finished.
 
@@ -15,11 +15,8 @@ use crate::sim::cluster::Unmet;
 const NEXT_DATE: &str = "2026-01-06";
 
 impl Recovery<'_> {
-    /// The entries that end the open session and date. There are none without a production journal.
+    /// The entries that end the open session and date.
     async fn endings(&self) -> Result<Vec<v1::Entry>, Unmet> {
-        if !self.script.is_production {
-            return Ok(Vec::new());
-        }
         let open = self.connect().session(NETTED, 0).await.map_err(blocked("reading the session"))?;
         Ok(vec![close_entry(open.number, &open.business_date), cutoff_entry(&open.business_date, NEXT_DATE)])
     }

@@ -1,4 +1,4 @@
-//! The oracle for the waivers of a production journal: only a default needs an override, and a calendar waives only long holidays.
+//! The oracle for the waivers: only a default needs an override, and a calendar waives only long holidays.
 
 use futures::TryStreamExt;
 use tercet_clearing::schedule::{self, Run};
@@ -8,7 +8,7 @@ use super::connection::OPERATORS;
 use super::opening::blocked;
 use super::{House, JOURNAL};
 use crate::sim::cluster::Unmet;
-use crate::sim::trace::EPOCH_US;
+use crate::sim::trace::DAY_S;
 
 /// After the house's day come two holidays, two days with empty sessions, a weekend, another such day, and a week of holidays.
 const CALENDAR: &str = r#"journals = ["house"]
@@ -19,13 +19,13 @@ sessions = ["12:00"]
 cut_off = "16:30"
 holidays = ["2026-01-06..2026-01-07", "2026-01-13..2026-01-19"]
 "#;
-/// The time from the start of the simulation to the end of those holidays.
-const LATER_US: i64 = 15 * 86_400 * 1_000_000;
+/// The time from the house's day to the morning after those holidays.
+const LATER_S: i64 = 15 * DAY_S;
 const HOLIDAY_WAIVER: &str = "skipped-days: the cut-off from 2026-01-12 to 2026-01-20";
 
 impl House<'_> {
     /// The doubt and subject of each waiver. One without an operator or a reason is a violation.
-    async fn waivers(&self) -> Result<Vec<String>, Unmet> {
+    pub(super) async fn waivers(&self) -> Result<Vec<String>, Unmet> {
         let request = v1::ReadRequest { journal: JOURNAL.into(), from_seq: 1, ..Default::default() };
         let read = self.command(OPERATORS[0], async |context| {
             Ok(context.journals.read(request.clone()).try_collect::<Vec<_>>().await?)
@@ -56,15 +56,12 @@ impl House<'_> {
         Err(format!("waivers: an ordinary day has {waivers:?}"))
     }
 
-    /// Both operators' timers catch up with the calendar at once.
-    pub(super) async fn follow_calendar(&self) -> Result<(), Unmet> {
-        let mut expected = self.waivers().await?;
-        expected.push(HOLIDAY_WAIVER.to_owned());
+    /// Both operators' timers run a calendar at once.
+    pub(super) async fn run_calendar(&self, text: &str) -> Result<(), Unmet> {
         let path = self.path("calendar.toml");
-        std::fs::write(&path, CALENDAR).map_err(|error| error.to_string())?;
+        std::fs::write(&path, text).map_err(|error| error.to_string())?;
         let calendar = schedule::read(&path).map_err(blocked("reading the calendar"))?;
-        self.cluster.ids().filter_map(|id| self.cluster.node(id)).for_each(|node| node.skew(LATER_US));
-        let now = (EPOCH_US + LATER_US) / 1_000_000;
+        let now = self.cluster.trace().now_s();
         let by = async |operator: usize| {
             let ran = self.command(OPERATORS[operator], async |context| {
                 let run = Run {
@@ -79,7 +76,15 @@ impl House<'_> {
             });
             ran.await
         };
-        futures::future::try_join(by(0), by(1)).await.map_err(blocked("calendar run"))?;
+        futures::future::try_join(by(0), by(1)).await.map(drop).map_err(blocked("calendar run"))
+    }
+
+    /// The timers catch up with two weeks.
+    pub(super) async fn follow_calendar(&self) -> Result<(), Unmet> {
+        let mut expected = self.waivers().await?;
+        expected.push(HOLIDAY_WAIVER.to_owned());
+        self.cluster.trace().skip(LATER_S);
+        self.run_calendar(CALENDAR).await?;
         self.count("calendars followed");
         let waivers = self.waivers().await?;
         if waivers != expected {
