@@ -66,7 +66,7 @@ impl Memory {
 
 /// Whether a request is refused for what it asks, and not for the state of the cluster.
 fn is_wrong(reason: &str) -> bool {
-    let as_a_whole = [Reason::Unbalanced, Reason::ConditionFailed, Reason::LevelRefused];
+    let as_a_whole = [Reason::Unbalanced, Reason::ConditionFailed, Reason::AccountRuleInvalid];
     is_by_rules(reason) || as_a_whole.iter().any(|it| it.as_str() == reason)
 }
 

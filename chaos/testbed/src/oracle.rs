@@ -234,9 +234,6 @@ impl Oracle {
         if entry.link.as_ref().is_some_and(|link| is_there && !witnessed(&link.key)) {
             return Err(Verdict::Unwitnessed);
         }
-        if self.is_unfunded(entry) {
-            return refuse(Refused::new(Reason::Unbalanced));
-        }
         let session = self.session_of(entry).and_then(|session| match &target {
             Ok(target) => self.not_before(target, session),
             Err(_) => Ok(session),
@@ -249,6 +246,9 @@ impl Oracle {
             if self.settings.rules.declared_accounts && !self.accounts.contains_key(&posting.account) {
                 return refuse(Refused::at(Reason::AccountUnknown, at));
             }
+        }
+        if self.is_unfunded(entry) {
+            return refuse(Refused::new(Reason::Unbalanced));
         }
         for (at, posting) in entry.postings.iter().enumerate() {
             let status = self.accounts.get(&posting.account).map_or(Status::Open, |rule| rule.status());
@@ -392,6 +392,7 @@ impl Oracle {
                 normal_side: if rule.normal_side == 0 { Side::Credit.into() } else { rule.normal_side },
                 participant: rule.participant.clone(),
                 role: rule.role,
+                limits: known.limits.iter().map(limits::without_lifted_floor).collect(),
                 ..known.clone()
             },
             Some(_) if rule.role != 0 => return refuse(Reason::AccountConflict),
@@ -403,7 +404,12 @@ impl Oracle {
         let is_counted = self.settings.rules.has_sessions
             && rule.role() == Role::Position
             && self.balances.keys().any(|(name, _)| *name == rule.account);
-        if differs || is_counted || account.role() == Role::Position && account.participant.is_empty() {
+        let is_unfit = listed.is_some_and(|known| rule.limits.iter().any(|limit| !self.fits(known, limit)));
+        if differs
+            || is_counted
+            || is_unfit
+            || account.role() == Role::Position && account.participant.is_empty()
+        {
             return refuse(Reason::AccountConflict);
         }
         if rule.status != 0 {

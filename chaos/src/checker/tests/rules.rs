@@ -1,10 +1,11 @@
 //! Final logs and answers that contradict the journal's rules.
 
 use tercet_proto::canonical::{EntryResult, Refused};
+use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
-use tercet_proto::v1::{AccountRule, Entry, Limit};
+use tercet_proto::v1::{AccountRule, Amendment, Entry, Limit};
 
 use super::*;
 use crate::checker::forge::entry;
@@ -46,6 +47,76 @@ fn a_payment_beyond_a_debit_cap_must_be_refused() {
     assert!(beyond(short_by(1)).judge().pass);
     assert_eq!(violated(&beyond(short_by(2))), ["rules"]);
     assert_eq!(violated(&beyond(EntryResult::BOOKED)), ["rules", "limits"]);
+}
+
+fn all_rules(key: &str) -> Entry {
+    let body = Some(Body::Amendment(Box::new(Amendment { all_rules: true, ..Amendment::default() })));
+    Entry { kind: Kind::Amendment.into(), postings: Vec::new(), body, ..entry(key, 1) }
+}
+
+/// Declares an account, or changes it if the role is unspecified.
+fn account(name: &str, role: Role, [floor, ceiling]: [Option<i64>; 2]) -> (Entry, u32, EntryResult) {
+    let limits = Vec::from_iter(floor.or(ceiling).map(|_| Limit { currency: "CZK".into(), floor, ceiling }));
+    let participant = if role == Role::Position { name } else { "" }.into();
+    let rule = AccountRule {
+        account: name.into(),
+        role: role.into(),
+        participant,
+        limits,
+        ..AccountRule::default()
+    };
+    let body = Some(Body::Account(Box::new(rule)));
+    (Entry { key: format!("{name}-{role:?}"), body, ..cap(0) }, 1, EntryResult::BOOKED)
+}
+
+/// What is violated if the payment of 6 has this result, after these entries in a journal with every rule.
+fn violated_after(accounts: &[(Entry, u32, EntryResult)], result: EntryResult) -> Vec<&'static str> {
+    let rules = [(all_rules("tercet-rules"), 1, EntryResult::BOOKED)];
+    violated(&log(&[&rules[..], accounts, &[(entry("k", 6), 1, result)]].concat()))
+}
+
+#[test]
+fn with_every_rule_an_account_has_the_floor_0_until_another_is_set() {
+    let (booked, payee) = (EntryResult::BOOKED, account("payee", Role::Internal, [None; 2]));
+    for (role, floor, result) in [
+        (Role::Internal, None, short_by(6)),
+        (Role::Customer, None, short_by(6)),
+        (Role::Position, Some(-5), short_by(1)),
+        (Role::Customer, Some(NO_FLOOR), booked),
+        (Role::Transit, None, booked),
+    ] {
+        let accounts = [account("payer", role, [floor, None]), payee.clone()];
+        assert_eq!(violated_after(&accounts, result), [""; 0], "{role:?} {floor:?}");
+        let wrong = if result == booked { short_by(6) } else { booked };
+        assert!(violated_after(&accounts, wrong).contains(&"rules"), "{role:?} {floor:?}");
+    }
+}
+
+#[test]
+fn with_every_rule_a_new_floor_leaves_the_ceiling() {
+    let accounts = [
+        account("payer", Role::Transit, [None; 2]),
+        account("payee", Role::Internal, [None, Some(5)]),
+        account("payee", Role::Unspecified, [Some(-1), None]),
+    ];
+    assert_eq!(violated_after(&accounts, EntryResult::BOOKED), ["rules", "limits"]);
+}
+
+#[test]
+fn a_wallet_that_pays_a_bank_is_caught() {
+    let wallet = account("payer", Role::Customer, [Some(NO_FLOOR), None]);
+    let to = |role| violated_after(&[wallet.clone(), account("payee", role, [None; 2])], EntryResult::BOOKED);
+    assert_eq!(to(Role::Customer), [""; 0]);
+    assert_eq!(to(Role::Position), ["rules"]);
+}
+
+#[test]
+fn the_cluster_gives_a_journal_its_rules_once() {
+    let mut forge = truth();
+    forge.commit_as(&all_rules("tercet-rules"), 1, EntryResult::BOOKED);
+    assert!(!violated(&forge).contains(&"phantom"));
+    forge.commit_as(&all_rules("tercet-rules-2"), 1, EntryResult::BOOKED);
+    assert!(violated(&forge).contains(&"phantom"));
 }
 
 #[test]

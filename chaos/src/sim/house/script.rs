@@ -103,7 +103,7 @@ pub(super) struct Script {
     pub(super) class: DurabilityClass,
     pub(super) currencies: &'static [&'static str],
     /// The number of POSITION accounts of each bank.
-    accounts: [usize; BANKS.len()],
+    pub(super) accounts: [usize; BANKS.len()],
     /// What the fund holds in each currency.
     pub(super) fund: i64,
     pub(super) sessions: Vec<Session>,

@@ -20,14 +20,20 @@ fn limit_in<'r>(rule: &'r AccountRule, currency: &str) -> Option<&'r Limit> {
     rule.limits.iter().find(|limit| limit.currency == currency)
 }
 
+/// What is left of a limit from the conversion when its account gets a role.
+pub(super) fn without_lifted_floor(limit: &Limit) -> Limit {
+    Limit { floor: limit.floor.filter(|floor| *floor != NO_FLOOR), ..limit.clone() }
+}
+
 impl Oracle {
     /// None: the account may fall without limit.
     pub(super) fn floor(&self, (account, currency): &Account) -> Option<i128> {
         let rule = self.accounts.get(account)?;
-        let has_default = self.has_all_rules && begins_with_floor(rule)
-            || self.is_production && rule.role() == Role::Position && rule.status() != Status::Closed;
+        let has_default = rule.status() != Status::Closed
+            && (self.has_all_rules && begins_with_floor(rule)
+                || self.is_production && rule.role() == Role::Position);
         let floor = limit_in(rule, currency).and_then(|limit| limit.floor).or(has_default.then_some(0));
-        floor.filter(|floor| *floor != NO_FLOOR).map(i128::from)
+        floor.filter(|floor| *floor != NO_FLOOR || !self.has_all_rules).map(i128::from)
     }
 
     pub(super) fn ceiling(&self, (account, currency): &Account) -> Option<i128> {
@@ -36,11 +42,27 @@ impl Oracle {
     }
 
     /// With every rule, an absent floor or ceiling stays as it is. Otherwise it is removed.
-    pub(super) fn change_limit(&self, rule: &mut AccountRule, new: &Limit) {
+    fn changed(&self, rule: &AccountRule, new: &Limit) -> Limit {
         let kept = limit_in(rule, &new.currency).filter(|_| self.has_all_rules).cloned().unwrap_or_default();
+        let ceiling = new.ceiling.or(kept.ceiling).filter(|it| *it != NO_CEILING || !self.has_all_rules);
+        Limit { currency: new.currency.clone(), floor: new.floor.or(kept.floor), ceiling }
+    }
+
+    pub(super) fn change_limit(&self, rule: &mut AccountRule, new: &Limit) {
+        let changed = self.changed(rule, new);
         rule.limits.retain(|known| known.currency != new.currency);
-        let (floor, ceiling) = (new.floor.or(kept.floor), new.ceiling.or(kept.ceiling));
-        rule.limits.push(Limit { currency: new.currency.clone(), floor, ceiling });
+        rule.limits.push(changed);
+    }
+
+    /// Whether a change fits the limits that stay: it does not cross them, and does not look as if it removed them.
+    pub(super) fn fits(&self, rule: &AccountRule, new: &Limit) -> bool {
+        match self.changed(rule, new) {
+            Limit { floor: None, ceiling: None, .. } => true,
+            _ if new.floor.is_none() && new.ceiling.is_none() => false,
+            Limit { floor, ceiling, .. } => {
+                floor.zip(ceiling).is_none_or(|(floor, ceiling)| floor <= ceiling)
+            }
+        }
     }
 
     /// From now on accounts are declared, and have floors. Those that are in use count as declared.
@@ -55,7 +77,8 @@ impl Oracle {
         }
         let codes = Vec::from_iter(self.settings.currencies.iter().map(|currency| currency.code_text()));
         for rule in self.accounts.values_mut().filter(|_| keeps_unlimited) {
-            if !begins_with_floor(rule) || self.is_production && rule.role() == Role::Position {
+            let has_floor = self.is_production && rule.role() == Role::Position;
+            if has_floor || !begins_with_floor(rule) || rule.status() == Status::Closed {
                 continue;
             }
             for currency in &codes {
