@@ -44,6 +44,16 @@ notices! {
     SeveralMoments "several-moments" "Each row is right as of its own seq, and the output says so. No step is decided from a listing.",
 
     // Journals, accounts and payments.
+    CurrencyNickname "currency-nickname" "A payment in a currency that the journal lacks is refused, and the ISO code can still be added.",
+    PositiveFloor "positive-floor" "A floor above 0 only refuses payments, and can be changed.",
+    AliasHasAccount "alias-has-account" "What is booked on that account is still returned and settled there. New payments to it are refused.",
+    DetailUnread "detail-unread" "The change is booked and has its receipt. Only a detail of its description is missing.",
+    SentTwice "sent-twice" "A key is booked once, whoever sends it, and every sender gets the same receipt.",
+    LineRefused "line-refused" "It names a line that has no effect, and the command exits with 6.",
+    RefusedInLostHistory "refused-in-lost-history" "The lost history had refused these entries, so they have never moved money.",
+    PartlyPosted "partly-posted" "A VOID frees only what is left of a hold. Its POSTs have receipts of their own.",
+    NothingToShow "nothing-to-show" "The range that was asked for has no entries, and none is shown.",
+    WaitsForSite "waits-for-site" "What is shown is at every site. The entries behind it are shown once they are, too.",
 
     // Import and delivery.
     NotBooked "not-booked" "It says why import does not book a transaction or a file. The exit code is not 0.",

@@ -55,7 +55,8 @@ impl Banks {
     pub fn new(accounts: &[v1::Account], system: &str) -> Self {
         let rules =
             accounts.iter().filter_map(|account| Some((account.rule.as_ref()?, account.declared_seq)));
-        let mut rules: Vec<_> = rules.collect();
+        // An account that was only posted to marks nothing, whatever its name.
+        let mut rules: Vec<_> = rules.filter(|(rule, _)| rule.role() != Role::Unspecified).collect();
         let mut fees = FeeAccounts::default();
         rules.iter().for_each(|(rule, _)| fees.observe(&rule.account));
         rules.sort_by_key(|(rule, seq)| {

@@ -3,6 +3,7 @@
 pub(crate) mod account;
 pub(crate) mod append;
 pub mod balance;
+mod doubts;
 pub(crate) mod entry;
 pub(crate) mod export;
 pub(crate) mod find;

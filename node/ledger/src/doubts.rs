@@ -25,6 +25,10 @@ const HOLIDAYS_IN_A_ROW: usize = 2;
 pub enum Doubt {
     SkippedDays,
     FutureDate,
+    SharedUetr,
+    InheritedHold,
+    SimilarAccount,
+    NoFloor,
     OpenRecovery,
     /// Never raised. Its waiver covers every [`Doubt::OpenRecovery`] of one recovery.
     WholeRecovery,
@@ -59,6 +63,10 @@ pub enum Doubt {
 const NAMES: &[(Doubt, &str)] = &[
     (Doubt::SkippedDays, "skipped-days"),
     (Doubt::FutureDate, "future-date"),
+    (Doubt::SharedUetr, "shared-uetr"),
+    (Doubt::InheritedHold, "inherited-hold"),
+    (Doubt::SimilarAccount, "similar-account"),
+    (Doubt::NoFloor, "no-floor"),
     (Doubt::OpenRecovery, "open-recovery"),
     (Doubt::WholeRecovery, "whole-recovery"),
     (Doubt::Unsettled, "unsettled"),

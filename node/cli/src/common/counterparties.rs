@@ -33,7 +33,10 @@ fn counterparty<'a>(entry: &'a v1::Entry, line: &v1::StatementLine, banks: &'a B
 pub(crate) async fn banks_with_fees(client: &Client, journal: &str) -> Result<Option<Banks>, ClientError> {
     let accounts = client.accounts(journal, None).await?;
     let mut fees = FeeAccounts::default();
-    accounts.iter().flat_map(|account| &account.rule).for_each(|rule| fees.observe(&rule.account));
+    let rules = accounts.iter().flat_map(|account| &account.rule);
+    rules
+        .filter(|rule| rule.role() != v1::account_rule::Role::Unspecified)
+        .for_each(|rule| fees.observe(&rule.account));
     Ok((!fees.is_empty()).then(|| Banks::new(&accounts, house_name(&accounts))))
 }
 

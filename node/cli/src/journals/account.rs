@@ -2,18 +2,18 @@
 //!
 //! Invariant: the account's declaration, or its last change, is not appended again: it is answered with its first receipt.
 
+mod declare;
 mod limits;
 mod report;
 mod reserving;
 mod show;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use rand::Rng;
 use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
-use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
+use tercet_proto::limits::{MAX_PARTICIPANT_BYTES, NO_CEILING, NO_FLOOR};
 use tercet_proto::reason::Reason;
-use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
@@ -21,16 +21,19 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AccountRule, Consistency};
 
+use self::declare::{DeclareArgs, declare};
 use self::limits::Limits;
-use self::report::{report, warn_of_default_floors};
+use self::report::report;
 pub(super) use self::show::currencies_without_floor;
 use self::show::{list, show};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::once::{self, append, is_key_used};
-use crate::common::output::{printable, warn, warn_if_odd};
-use crate::journals::likely;
-use tercet_clearing::records::{Tie, fee_marking};
+use crate::common::output::{notify, printable, warn_if_odd};
+use tercet_clearing::Notice;
+use tercet_clearing::records::Tie;
+use tercet_ledger::conversion::would_get_floor;
+use tercet_ledger::floors::{DefaultFloors, needs_floor};
 use tercet_replica::data_dir::hex;
 
 /// Full name of [`v1::Account`].
@@ -61,9 +64,9 @@ Examples:
   tercet account reserve fund --journal interbank
 
 This declares an empty account named reserved:ACCOUNT. Closing that ends the reservation. It has no effect without an access table.
-A production journal reserves every account but the POSITION accounts by itself. `tercet account close reserved:ACCOUNT` ends that, too.")]
+SETTLEMENT, TRANSIT and INTERNAL accounts are reserved without it. `tercet account close reserved:ACCOUNT` ends that, too.")]
     Reserve(Which),
-    /// Changes an account's limits in one currency
+    /// Changes an account's limits
     Limit(LimitArgs),
     /// Refuses postings to an account until it is opened again
     Freeze(FreezeArgs),
@@ -104,53 +107,13 @@ pub(crate) struct TieArgs {
     participant: String,
 }
 
-/// A role as the command line writes it.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum RoleArg {
-    /// Its balance is what its participant owes or gets
-    Position,
-    /// Settles positions
-    Settlement,
-    /// For money on its way, such as a deposit; it may keep a balance
-    Transit,
-    /// Any other
-    Internal,
-}
-
-/// Arguments of `tercet account declare`.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  tercet account declare ABCDCNBJ --journal interbank --role position --participant ABCDCNBJ --currency CNY --cap 1,000,000.00
-  tercet account declare deposits --journal interbank
-  tercet account declare SWITCH --journal interbank --role position --participant SWITCH --fees
-
---fees also declares the empty account tercet-fees:ACCOUNT. To mark an existing account, run `tercet account declare ACCOUNT --fees`.")]
-pub(crate) struct DeclareArgs {
-    #[command(flatten)]
-    which: Which,
-    /// The BIC or member id of the account's participant
-    #[arg(long, value_name = "ID")]
-    participant: Option<String>,
-    /// What the account is for; never changes [default: internal]
-    #[arg(long, value_enum)]
-    role: Option<RoleArg>,
-    /// It is an account whose balance is usually a debit
-    #[arg(long)]
-    debit: bool,
-    /// It collects fees, so a credit to it never makes its participant a payee; never changes
-    #[arg(long)]
-    fees: bool,
-    #[command(flatten)]
-    limits: Limits,
-}
-
 /// Arguments of `tercet account limit`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   tercet account limit ABCDCNBJ --journal interbank --currency CNY --cap 500,000.00
   tercet account limit ABCDCNBJ --journal interbank --currency CNY --no-ceiling
+  tercet account limit equity --journal interbank --unlimited
 
 Only what is named changes. If the balance is beyond the new limit already, payments that move it back are booked all the same.")]
 pub(crate) struct LimitArgs {
@@ -158,11 +121,11 @@ pub(crate) struct LimitArgs {
     which: Which,
     #[command(flatten)]
     limits: Limits,
-    /// Removes the floor or debit cap. In a production journal, a POSITION account then has the floor 0
-    #[arg(long, conflicts_with_all = ["floor", "cap"])]
+    /// Takes back the floor or debit cap. The account then has the floor 0, or none if it is a TRANSIT or SETTLEMENT account
+    #[arg(long, conflicts_with_all = ["floor", "cap", "unlimited"], requires = "currency")]
     no_floor: bool,
     /// Removes the ceiling
-    #[arg(long, conflicts_with = "ceiling")]
+    #[arg(long, conflicts_with = "ceiling", requires = "currency")]
     no_ceiling: bool,
 }
 
@@ -239,7 +202,7 @@ pub(crate) struct ListArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
     let status = |status: Status| AccountRule { status: status.into(), ..AccountRule::default() };
-    let (which, rule, limits) = match command {
+    let (which, rule) = match command {
         AccountCommand::List(args) => return list(args).await,
         AccountCommand::Show(args) => return show(args.which).await,
         AccountCommand::Declare(args) => return declare(args).await,
@@ -247,76 +210,16 @@ pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
         AccountCommand::Delegate(args) => tie(Tie::Delegate, args).await?,
         AccountCommand::Reserve(which) => reserving::reserve(which).await?,
         AccountCommand::Limit(args) => return limit(args).await,
-        AccountCommand::Freeze(args) if args.debits => (args.which, status(Status::NoDebit), None),
-        AccountCommand::Freeze(args) if args.credits => (args.which, status(Status::NoCredit), None),
-        AccountCommand::Freeze(args) => (args.which, status(Status::Frozen), None),
-        AccountCommand::Open(args) => (args.which, status(Status::Open), None),
+        AccountCommand::Freeze(args) if args.debits => (args.which, status(Status::NoDebit)),
+        AccountCommand::Freeze(args) if args.credits => (args.which, status(Status::NoCredit)),
+        AccountCommand::Freeze(args) => (args.which, status(Status::Frozen)),
+        AccountCommand::Open(args) => (args.which, status(Status::Open)),
         AccountCommand::Close(args) => reserving::close(args.which).await?,
     };
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
-    let receipt = change((&client, &journal), &which, rule, limits).await?;
+    let receipt = change((&client, &journal), &which, rule).await?;
     report((&client, &journal), &which, &receipt).await
-}
-
-async fn declare(args: DeclareArgs) -> Result<(), Failure> {
-    let DeclareArgs { mut which, participant, role, debit, fees, limits } = args;
-    let client = which.endpoint.connect()?;
-    let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
-    let limits = limits.currency.is_some().then_some(limits);
-    let mut receipt = None;
-    // Alone, --fees marks an account that exists. A mistyped name must not become an INTERNAL account that collects them.
-    if fees && role.is_none() && participant.is_none() && !debit && limits.is_none() {
-        client.account(&which.journal, &which.account).await?;
-    } else {
-        let has_cap =
-            limits.as_ref().is_some_and(Limits::has_cap) && journal.days() == v1::DaysRule::Sessions;
-        let lacks_role = role.is_none() && (participant.is_some() || has_cap);
-        warn_if_odd(participant.as_deref().unwrap_or_default());
-        let role = match role.unwrap_or(RoleArg::Internal) {
-            RoleArg::Position => Role::Position,
-            RoleArg::Settlement => Role::Settlement,
-            RoleArg::Transit => Role::Transit,
-            RoleArg::Internal => Role::Internal,
-        };
-        let rule = AccountRule {
-            role: role.into(),
-            normal_side: if debit { Side::Debit } else { Side::Credit }.into(),
-            participant: participant.unwrap_or_default(),
-            ..AccountRule::default()
-        };
-        receipt = Some(change((&client, &journal), &which, rule, limits).await?);
-        warn_of_default_floors(&client, &journal, &which).await;
-        if let Ok(Some(other)) = likely::respelt(&client, &which.journal, &which.account).await {
-            warn(&format!(
-                "{} exists, too; it is another account, and this declaration does not apply to it",
-                quote(&other)
-            ));
-        }
-        if lacks_role {
-            warn(&format!(
-                "without --role, {} is an INTERNAL account for ever, and does not count for its participant's position; \
-an account that does needs --role position",
-                printable(&which.account)
-            ));
-        }
-    }
-    if fees {
-        let marking = fee_marking(&which.account);
-        let account = std::mem::replace(&mut which.account, marking);
-        let rule = AccountRule {
-            role: Role::Internal.into(),
-            status: Status::Frozen.into(),
-            ..AccountRule::default()
-        };
-        let marked = change((&client, &journal), &which, rule, None).await;
-        which.account = account;
-        let marked = marked.map_err(|failure| {
-            failure.while_doing("the account exists, but without --fees; repeat the command")
-        })?;
-        receipt.get_or_insert(marked);
-    }
-    report((&client, &journal), &which, &receipt.unwrap_or_default()).await
 }
 
 /// Appends a declaration or a change, unless it is there already.
@@ -324,16 +227,14 @@ async fn change(
     (client, journal): (&Client, &v1::Journal),
     which: &Which,
     rule: AccountRule,
-    limits: Option<Limits>,
 ) -> Result<v1::Receipt, Failure> {
-    let limits = limits.map(|limits| limits.read(journal)).transpose()?.into_iter().collect();
     warn_if_odd(&which.account);
-    let entry = entry(journal, which, random_key(), AccountRule { limits, ..rule });
+    let entry = entry(journal, which, random_key(), rule);
     // Nothing that cannot be read may keep anybody from freezing an account.
     if let Some(receipt) = earlier_receipt(client, which, &entry).await.unwrap_or_default() {
         return Ok(receipt);
     }
-    match append(client, &which.journal, entry.clone()).await {
+    match append(client, &which.journal, with_floors(entry.clone(), journal)).await {
         // Somebody else may have just declared the same.
         Err(error) if error.refusal().is_some_and(|refusal| refusal.reason == Reason::AccountConflict) => {
             Ok(earlier_receipt(client, which, &entry).await?.ok_or(error)?)
@@ -342,8 +243,26 @@ async fn change(
     }
 }
 
+/// Writes into a declaration the floors 0 that a journal which is not converted would not give the account.
+fn with_floors(mut entry: v1::Entry, journal: &v1::Journal) -> v1::Entry {
+    if let Some(Body::Account(rule)) = &mut entry.body
+        && let (name, role, participant) = (&rule.account, rule.role(), &rule.participant)
+        && role != Role::Unspecified
+        && would_get_floor(journal.production, name, role, participant)
+        && DefaultFloors::of_journal(journal) != DefaultFloors::All
+    {
+        for v1::Currency { code, .. } in &journal.currencies {
+            match rule.limits.iter_mut().find(|limit| limit.currency == *code) {
+                Some(limit) => limit.floor = limit.floor.or(Some(0)),
+                None => rule.limits.push(v1::Limit { currency: code.clone(), floor: Some(0), ceiling: None }),
+            }
+        }
+    }
+    entry
+}
+
 /// The account that ties a name to a participant. That is for good, so a mistyped participant is refused.
-async fn tie(tie: Tie, args: TieArgs) -> Result<(Which, AccountRule, Option<Limits>), Failure> {
+async fn tie(tie: Tie, args: TieArgs) -> Result<(Which, AccountRule), Failure> {
     let TieArgs { mut which, participant } = args;
     let (client, name) = (which.endpoint.connect()?, std::mem::take(&mut which.account));
     if !(1..=MAX_PARTICIPANT_BYTES).contains(&name.len()) || name == participant {
@@ -368,14 +287,17 @@ async fn tie(tie: Tie, args: TieArgs) -> Result<(Which, AccountRule, Option<Limi
         )));
     }
     if tie == Tie::Alias && has(&name, Role::Position) {
-        warn(&format!(
-            "{} has a POSITION account. What is booked on it is returned and settled there; new payments do not use it",
-            printable(&name)
-        ));
+        notify(
+            Notice::AliasHasAccount,
+            &format!(
+                "{} has a POSITION account. What is booked on it is returned and settled there; new payments do not use it",
+                printable(&name)
+            ),
+        );
     }
     which.account = tie.account(&name, &participant);
     let (role, status) = (Role::Internal.into(), Status::Frozen.into());
-    Ok((which, AccountRule { participant, role, status, ..AccountRule::default() }, None))
+    Ok((which, AccountRule { participant, role, status, ..AccountRule::default() }))
 }
 
 /// The receipt of the entry that says the same as this one: the account's declaration, or its last change.
@@ -394,11 +316,28 @@ async fn earlier_receipt(
     let wanted = meaning(entry);
     let declares = wanted.role() != Role::Unspecified;
     let seq = if declares { account.declared_seq } else { account.changed_seq };
+    if seq == 0 {
+        return Ok(None);
+    }
     let stored = once::get(client, &which.journal, By::Seq(seq)).await?;
-    if stored.entry.as_ref().is_none_or(|earlier| meaning(earlier) != wanted) {
+    if stored.entry.as_ref().is_none_or(|earlier| !says_the_same(meaning(earlier), &wanted)) {
         return Ok(None);
     }
     Ok(Some(once::receipt_of(client, &which.journal, stored).await?))
+}
+
+/// Whether an earlier rule is the wanted one. A declaration may have written out the floors 0 that the wanted one leaves to the default.
+fn says_the_same(mut earlier: AccountRule, wanted: &AccountRule) -> bool {
+    if earlier.role() != Role::Unspecified
+        && needs_floor(&earlier.account, earlier.role(), &earlier.participant)
+    {
+        for limit in earlier.limits.iter_mut().filter(|limit| limit.floor == Some(0)) {
+            let is_named = wanted.limits.iter().any(|it| it.currency == limit.currency && it.floor.is_some());
+            limit.floor = is_named.then_some(0);
+        }
+        earlier.limits.retain(|limit| limit.floor.is_some() || limit.ceiling.is_some());
+    }
+    earlier == *wanted
 }
 
 /// The rule of an ACCOUNT entry, with the defaults of a declaration written out.
@@ -419,17 +358,14 @@ fn meaning(entry: &v1::Entry) -> AccountRule {
 
 /// Changes the limits that are named.
 ///
-/// An entry replaces both limits of a currency, so the one that stays is read first. The entry's key names the state that was read. Of two
+/// In a journal that is not converted, an entry replaces both limits of a currency, so the one that stays is read first. The entry's key names the state that was read. Of two
 /// commands that have read the same state, the journal takes one. The other reads again, and does not bring back an old limit. Changes
 /// under other keys are not noticed if they come between reading and writing.
 async fn limit(args: LimitArgs) -> Result<(), Failure> {
     let LimitArgs { which, limits, no_floor, no_ceiling } = args;
-    if limits.currency.is_none() {
-        return Err(Failure::input("--currency is needed: limits are set for one currency at a time"));
-    }
     if limits.is_empty() && !no_floor && !no_ceiling {
         return Err(Failure::input(
-            "nothing to change: name --cap, --floor, --ceiling, --no-floor or --no-ceiling",
+            "nothing to change: name --unlimited, or --currency with --cap, --floor, --ceiling, --no-floor or --no-ceiling",
         ));
     }
     let client = which.endpoint.connect()?;
@@ -439,18 +375,25 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
     let mut tried = None;
     loop {
         let account = client.account(&which.journal, &which.account).await?;
-        let mut known = account.rule.unwrap_or_default().limits.into_iter();
-        let known = known.find(|limit| limit.currency == wanted.currency).unwrap_or_default();
-        let limit = v1::Limit {
-            floor: wanted.floor.or(known.floor.filter(|_| !no_floor)),
-            ceiling: wanted.ceiling.or(known.ceiling.filter(|_| !no_ceiling)),
-            ..wanted.clone()
-        };
+        let known = account.rule.unwrap_or_default();
+        let has_floor = needs_floor(&known.account, known.role(), &known.participant);
+        let default_floor = no_floor.then_some(if has_floor { 0 } else { NO_FLOOR });
+        let limits = wanted.iter().map(|wanted| {
+            let (floor, ceiling) = (wanted.floor.or(default_floor), wanted.ceiling);
+            let (floor, ceiling) = if journal.all_rules_from > 0 {
+                (floor, ceiling.or(no_ceiling.then_some(NO_CEILING)))
+            } else {
+                let kept = known.limits.iter().find(|limit| limit.currency == wanted.currency);
+                let kept = kept.cloned().unwrap_or_default();
+                (floor.or(kept.floor), ceiling.or(kept.ceiling.filter(|_| !no_ceiling)))
+            };
+            v1::Limit { currency: wanted.currency.clone(), floor, ceiling }
+        });
         // If the account has not changed, some other entry has the key. That must not keep anybody from setting a limit.
         let is_taken = tried.replace(account.changed_seq) == Some(account.changed_seq);
         let key = if is_taken { random_key() } else { key_after(&which.account, account.changed_seq) };
         let entry =
-            entry(&journal, &which, key, AccountRule { limits: vec![limit], ..AccountRule::default() });
+            entry(&journal, &which, key, AccountRule { limits: limits.collect(), ..AccountRule::default() });
         if let Ok(Some(receipt)) = earlier_receipt(&client, &which, &entry).await {
             return report((&client, &journal), &which, &receipt).await;
         }
@@ -481,5 +424,34 @@ fn entry(journal: &v1::Journal, which: &Which, key: String, rule: AccountRule) -
         business_date: journal.business_date.clone(),
         body: Some(Body::Account(Box::new(AccountRule { account: which.account.clone(), ..rule }))),
         ..v1::Entry::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_declaration_has_its_floors_before_the_conversion_and_can_be_repeated() {
+        let currencies = ["CNY", "USD"].map(|code| v1::Currency { code: code.into(), digits: Some(2) });
+        let declaration = |role: Role, floor| {
+            let limits = vec![v1::Limit { currency: "CNY".into(), floor, ceiling: None }];
+            let rule = AccountRule { account: "a".into(), role: role.into(), limits, ..Default::default() };
+            v1::Entry { body: Some(Body::Account(Box::new(rule))), ..Default::default() }
+        };
+        for (all_rules_from, role, floor, expected) in [
+            (0, Role::Internal, None, &[Some(0), Some(0)][..]),
+            (0, Role::Position, Some(-5), &[Some(-5), Some(0)]),
+            (0, Role::Transit, None, &[]),
+            (1, Role::Internal, None, &[]),
+        ] {
+            let journal =
+                v1::Journal { all_rules_from, currencies: currencies.to_vec(), ..Default::default() };
+            let typed = declaration(role, floor);
+            let sent = meaning(&with_floors(typed.clone(), &journal));
+            assert_eq!(Vec::from_iter(sent.limits.iter().map(|limit| limit.floor)), expected, "{role:?}");
+            assert!(says_the_same(sent.clone(), &meaning(&typed)), "{role:?}");
+            assert!(!says_the_same(sent, &meaning(&declaration(role, Some(-6)))), "{role:?}");
+        }
     }
 }

@@ -14,13 +14,13 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 use tercet_base::durable::Stream;
-use tercet_ledger::doubts::Ending;
+use tercet_clearing::Notice;
 use tercet_ledger::ledger::names_of;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::receipt_to_json;
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::{Cause, Refusal};
+use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1;
@@ -30,11 +30,12 @@ use tercet_proto::v1::{Consistency, DurabilityClass};
 use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
 use self::stale::Stale;
-use crate::common::advice::{advised, advised_for};
+use crate::common::advice::advised;
+use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{
-    Lines, even_unread, hex, print, printable, progress_bytes, progress_counter, warn,
+    Lines, even_unread, hex, notify, print, printable, progress_bytes, progress_counter,
 };
 use crate::journals::journal::ClassArg;
 use crate::money::format_count;
@@ -44,6 +45,7 @@ use tercet_recovery::salvaged::references::repeated_seqs;
 use tercet_recovery::salvaged::{IMPORT_AGAIN, Salvaged};
 
 mod ahead;
+mod dates;
 mod input;
 mod recorded;
 mod records;
@@ -56,6 +58,8 @@ const READ_BYTES: usize = 256 * 1024;
 const REFUSED_SHOWN: u64 = 20;
 /// So many names that are not plain get a warning.
 const ODD_NAMES_SHOWN: usize = 20;
+/// Why a salvaged entry is left out that has never had an effect.
+const NEVER_BOOKED: &str = "refused";
 /// Metadata of KEY_CONFLICT: `entry=seq` or `first..last=first..last`. The first numbers are positions in the request.
 const CONFLICTS: &str = "conflicts";
 
@@ -81,7 +85,8 @@ With --record-refusals a bad payment does not hold up the others: it gets its pl
 exit code is 6 then. Do not use it for entries that must be booked together or not at all.
 
 Takes what `tercet salvage` has written as it is: each line names its journal, and only those that are `new` are appended. The others are
-counted, with the reason. With --rebook, what the lost city booked and the journal has refused since is booked under another key.")]
+counted, with the reason, and the exit code is 6 unless the lost city had refused them all. With --rebook, what the lost city booked and
+the journal has refused since is booked under another key.")]
 pub(crate) struct AppendArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -115,11 +120,15 @@ pub(crate) struct AppendArgs {
     /// Also books the conflicts for which `tercet salvage` has written an entry as `rebook`
     #[arg(long)]
     rebook: bool,
+    #[command(flatten)]
+    anyway: AnywayArgs,
 }
 
 /// The acknowledged entries of a journal so far.
 #[derive(Debug, Default)]
 struct Acknowledged {
+    /// The journal when the command began. None: the caller may not read it.
+    journal: Option<v1::Journal>,
     /// The journal's head when the command began. A replay above it counts as appended only if its batch was sent again after a
     /// lost answer. Otherwise it counts as known.
     head_before: u64,
@@ -163,8 +172,13 @@ impl Progress {
     /// The results of one journal. Before the first batch this asks for the journal's head.
     async fn of(&mut self, client: &Client, journal: &str) -> Result<&mut Acknowledged, Failure> {
         if !self.0.contains_key(journal) {
-            let head_before = head_of(client.get_journal(journal, Consistency::Linearizable).await)?;
-            self.0.insert(journal.to_owned(), Acknowledged { head_before, ..Acknowledged::default() });
+            let found = client.get_journal(journal, Consistency::Linearizable).await;
+            let settings = found.as_ref().ok().cloned();
+            let head_before = head_of(found)?;
+            self.0.insert(
+                journal.to_owned(),
+                Acknowledged { journal: settings, head_before, ..Acknowledged::default() },
+            );
         }
         Ok(self.0.entry(journal.to_owned()).or_default())
     }
@@ -217,8 +231,8 @@ fn head_of(found: Result<v1::Journal, ClientError>) -> Result<u64, ClientError> 
 /// Appends the file.
 ///
 /// # Errors
-/// Exit code 2 for a bad line, 3 for a refused batch, 4 for one whose outcome is unknown, 6 if refusals were recorded, or a batch was refused after
-/// others were appended.
+/// Exit code 2 for a bad line, 3 for a refused batch, 4 for one whose outcome is unknown, 6 if refusals were recorded, salvaged entries
+/// were left out, or a batch was refused after others were appended.
 pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
     let (source, bar) = open(&args.file)?;
     let input = Batches::new(source, args.file.display().to_string(), args.journal.clone(), args.batch)
@@ -234,18 +248,23 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
     let mut omitted = BTreeMap::new();
     let result = append_all(&client, &args, input, &mut progress, &mut omitted, &bar).await;
     bar.finish_and_clear();
-    if !omitted.is_empty() {
-        warn(&left_out(&omitted));
+    let lacks_salvaged = omitted.keys().any(|why| *why != NEVER_BOOKED);
+    if !omitted.is_empty() && !lacks_salvaged {
+        notify(Notice::RefusedInLostHistory, &left_out(&omitted));
     }
     let replayed: u64 = progress.0.values().map(|seen| seen.replayed).sum();
     if replayed > 0 {
-        warn(&format!(
-            "an answer was lost, and the retry found {} of the appended entries booked: each is in the journal once, but another caller with the same keys may have booked it",
-            format_count(replayed)
-        ));
+        notify(
+            Notice::SentTwice,
+            &format!(
+                "an answer was lost, and the retry found {} of the appended entries booked: each is in the journal once, but another caller with the same keys may have booked it",
+                format_count(replayed)
+            ),
+        );
     }
     if progress.0.values().any(|seen| seen.has_known_meanwhile) {
-        warn(
+        notify(
+            Notice::SentTwice,
             "some of the known entries reached the journal during this run: another caller sent the same keys, or a node retried this run's request. Each is in the journal once",
         );
     }
@@ -254,14 +273,12 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
             if !args.json {
                 print(&progress.describe(true))?;
             }
-            match progress.refused() {
-                0 => Ok(()),
-                count => {
-                    let message =
-                        format!("refused, and without effect: {} of the entries", format_count(count));
-                    Err(Failure::new(Exit::InPart, message))
-                }
-            }
+            let refused = Some(progress.refused()).filter(|count| *count > 0);
+            let refused = refused
+                .map(|count| format!("refused, and without effect: {} of the entries", format_count(count)));
+            let missing =
+                Vec::from_iter(refused.into_iter().chain(lacks_salvaged.then(|| left_out(&omitted))));
+            if missing.is_empty() { Ok(()) } else { Err(Failure::new(Exit::InPart, missing.join("\n"))) }
         }
         Err(failure) if failure.exit == Exit::OutputClosed => Err(failure),
         Err(mut failure) => {
@@ -269,6 +286,9 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
                 failure.exit = Exit::InPart;
             }
             failure.message.push_str(&format!("\nbefore that, {}", progress.describe(false)));
+            if lacks_salvaged {
+                failure.message.push_str(&format!("\n{}", left_out(&omitted)));
+            }
             Err(failure)
         }
     }
@@ -291,6 +311,7 @@ async fn append_all(
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let class = args.class.map_or(DurabilityClass::Unspecified, DurabilityClass::from);
+    let overrides = args.anyway.given()?;
     let file = args.file.display().to_string();
     let mut lines = Lines::new();
     let mut replaced = args.receipts.as_deref().map(Replaced::create).transpose()?;
@@ -308,14 +329,17 @@ async fn append_all(
             }
         }
         let acknowledged = progress.of(client, &batch.journal).await?;
+        if let Some(journal) = &acknowledged.journal {
+            dates::ensure_plausible(client, journal, &batch, &file, &overrides).await?;
+        }
         let on_refusal =
             if args.record_refusals && !batch.net_limits { OnRefusal::Record } else { OnRefusal::RefuseAll };
         if on_refusal == OnRefusal::RefuseAll {
-            twins::ensure_none(client, &batch, &file).await?;
+            twins::ensure_none(client, &batch, &file, &overrides).await?;
             for line in stale.take_out(client, &mut batch).await {
                 acknowledged.refused += 1;
                 if acknowledged.refused <= REFUSED_SHOWN {
-                    warn(&format!("{file}:{line}: {}", stale::WHY));
+                    notify(Notice::LineRefused, &format!("{file}:{line}: {}", stale::WHY));
                 }
             }
             if batch.entries.is_empty() {
@@ -326,9 +350,10 @@ async fn append_all(
         let missing = known.filter_map(|(entry, line)| (line.as_ref()?.now == Now::New).then_some(entry));
         if !mark_holds(client, &batch.journal, missing).await? {
             let journal = &batch.journal;
-            warn(&format!(
-                "{journal} cannot be read, so its salvaged holds are not marked. If it has a hold time-out, they may time out before their POSTs are salvaged: append the list as a clearing-operator who may read it"
-            ));
+            let why = format!(
+                "{journal} cannot be read, so its salvaged holds cannot be marked, and could time out before their POSTs are salvaged: append the list as a clearing-operator who may read it"
+            );
+            return Err(Failure::new(Exit::Refused, why));
         }
         let dates: Vec<String> = batch.entries.iter().map(|entry| entry.business_date.clone()).collect();
         // Kept to word the refusals that will be shown.
@@ -345,13 +370,12 @@ async fn append_all(
             ..Default::default()
         };
         let resent_before = client.resent_writes();
-        let is_ending = request.entries.first().and_then(Ending::by_entry).is_some();
-        let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;
-        for warning in &response.warnings {
-            // An ending without conditions is warned of an open recovery, and of nothing else.
-            let warning = if is_ending { advised_for(warning, Cause::RecoveryOpen) } else { warning.clone() };
-            warn(&format!("{}: {}", lines_of(&file, &batch), printable(&warning)));
-        }
+        let response = if overrides.doubts.is_empty() {
+            client.append(request).await
+        } else {
+            overrides.run(client, &batch.journal, || client.append(request.clone())).await
+        };
+        let response = response.map_err(|error| to_failure(error, &file, &batch))?;
         let was_resent = client.resent_writes() > resent_before;
         let has_refusals = is_kept && response.receipts.iter().any(|receipt| receipt.refused.is_some());
         let currencies =
@@ -367,7 +391,7 @@ async fn append_all(
                     || refusal.message.clone(),
                     |why| format!("{why}. Another attempt needs a new key"),
                 );
-                warn(&format!("{file}:{line}: {}: {why}", refusal.reason));
+                notify(Notice::LineRefused, &format!("{file}:{line}: {}: {why}", refusal.reason));
             }
             if args.json {
                 let line = receipt_to_json(receipt).map_err(|error| Failure::failed(error.to_string()))?;
@@ -378,6 +402,12 @@ async fn append_all(
             }
         }
         even_unread(lines.flush())?;
+        // A caller who may not read a journal that is not converted learns of a doubt only from the answer.
+        let is_checked = acknowledged.journal.is_some() || batch.salvaged.iter().all(Option::is_some);
+        if !is_checked && !response.warnings.is_empty() {
+            let why = format!("{} is booked, but {}", lines_of(&file, &batch), response.warnings.join("; "));
+            return Err(Failure::new(Exit::InPart, printable(&why)));
+        }
         bar.set_position(if bar.length().is_some() { step.read_bytes } else { progress.count() });
     }
     replaced.map_or(Ok(()), Replaced::finish)
@@ -392,7 +422,10 @@ fn warn_of_odd_names(batch: &Batch, file: &str, seen: &mut BTreeSet<String>) {
             }
             let Some(odd) = OddCharacter::of(name).filter(|_| seen.insert(name.to_owned())) else { continue };
             let more = if seen.len() > ODD_NAMES_SHOWN { "; further such names get no warning" } else { "" };
-            warn(&format!("{file}:{line}: {}: {} has {odd}{more}", place.field(), quote(name)));
+            notify(
+                Notice::OddName,
+                &format!("{file}:{line}: {}: {} has {odd}{more}", place.field(), quote(name)),
+            );
         }
     }
 }
@@ -464,12 +497,12 @@ fn lines_of(file: &str, batch: &Batch) -> String {
     }
 }
 
-/// The text of a refusal for a doubt. This command has no `--anyway`, so it names the waiver.
+/// The text of a refusal for a doubt. It names the waiver, which somebody else may have to append.
 fn describe_doubt(refusal: &Refusal) -> Option<String> {
     let doubt = refusal.metadata.get("doubt")?;
     let key = refusal.metadata.get("waiver_key")?;
     Some(printable(&format!(
-        "{}: {refusal}; if it is meant, a clearing operator takes this step with `tercet day`, `tercet session` or `tercet settle` and \
+        "{}: {refusal}; if it is meant, a clearing operator repeats the command with \
          --anyway={doubt} --reason TEXT, or first appends a NOTE with the key {key} and the reason as its payload",
         refusal.reason
     )))

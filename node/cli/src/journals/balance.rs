@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
@@ -27,7 +29,8 @@ Examples:
   tercet balance --journal interbank --json | jq -r '[.account,.balance]|@tsv'
 
 The table shows decimals as the journal's currencies have them; JSON holds minor units, as strings. All balances are those of one seq.
-The table has the column `available to hold` if a hold may debit less than `available` from one of its accounts.")]
+The table has the column `available to hold` if a hold may debit less than `available` from one of its accounts.
+The exit code is 3 if ACCOUNT does not exist.")]
 pub(crate) struct BalanceArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -53,19 +56,21 @@ pub(crate) async fn balance(args: BalanceArgs) -> Result<(), Failure> {
         Some(account) => client.balance_listing(&args.journal, Some(account)).await?,
         None => client.balances_at_one_seq(&args.journal, Consistency::Linearizable).await?,
     };
+    if let (Some(account), true) = (&args.account, balances.rows.is_empty()) {
+        let (quoted, name) = (quote(account), printable(&args.journal));
+        if !likely::exists(&client, &args.journal, account).await? {
+            let hint = likely::hint(&client, &args.journal, account, None).await;
+            let why = format!("there is no account {quoted} in {name}{hint}");
+            return Err(Failure::refused(Refusal::new(Reason::AccountNotFound, "", why)));
+        }
+        if !args.json {
+            notice(&format!("tercet: nothing has been posted to account {quoted} of {name}"));
+        }
+    }
     if args.json {
         return print_json(&balances, BALANCE);
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-    if let (Some(account), true) = (&args.account, balances.rows.is_empty()) {
-        let (quoted, name) = (quote(account), printable(&args.journal));
-        notice(&if matches!(likely::exists(&client, &args.journal, account).await, Ok(false)) {
-            let hint = likely::hint(&client, &args.journal, account, None).await;
-            format!("tercet: there is no account {quoted} in {name}{hint}")
-        } else {
-            format!("tercet: nothing has been posted to account {quoted} of {name}")
-        });
-    }
     print_table(&balances, &balances_table(&balances.rows, &journal)?)
 }
 

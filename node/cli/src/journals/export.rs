@@ -12,7 +12,7 @@ use tercet_proto::v1::{Consistency, Head};
 use super::safe::{ReadClass, tell_of_waiting};
 use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{counted, print, progress_bar, warn};
+use crate::common::output::{counted, print, progress_bar};
 
 /// Arguments of `tercet export`.
 #[derive(Debug, Args)]
@@ -100,20 +100,22 @@ pub(crate) async fn export(args: ExportArgs) -> Result<(), Failure> {
     let exported = tercet_export::export(&client, &request, &|seq| bar.set_position(seq)).await;
     bar.finish_and_clear();
     let exported = exported?;
-    if let Some(safe) = safe {
+    if safe.is_some() {
         tell_of_waiting(&name, exported.last_seq, head);
-        if exported.last_seq > safe {
-            let last = exported.last_seq;
-            warn(&format!(
-                "earlier runs have exported up to seq {last}, and every site is known to hold only {safe}"
-            ));
-        }
     }
     let text = match json {
         true => serde_json::to_string(&exported).map_err(|error| Failure::failed(error.to_string()))?,
         false => describe(&exported, &request),
     };
-    print(&text)
+    let printed = print(&text);
+    if let Some(safe) = safe.filter(|safe| exported.last_seq > *safe) {
+        let last = exported.last_seq;
+        let why = format!(
+            "earlier runs have exported up to seq {last}, and every site is known to hold only {safe}"
+        );
+        return Err(Failure::new(Exit::InPart, why));
+    }
+    printed
 }
 
 fn describe(exported: &Exported, request: &Request) -> String {

@@ -4,7 +4,9 @@
 //! has ended it.
 
 use clap::{Args, Subcommand};
+use tercet_clearing::Notice;
 use tercet_clearing::holds::{HoldHistory, booked_as, fate_of};
+use tercet_clearing::overrides::{Doubt, Finding};
 use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -16,13 +18,15 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{Consistency, Link};
 
+use crate::common::anyway::AnywayArgs;
 use crate::common::books::digits_of;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{json_array, json_of};
 use crate::common::listing::{print_json, print_table};
 use crate::common::once::{self, append, append_named, is_refused_as, show};
-use crate::common::output::{Column, hex, print, printable, table, utc, warn, warn_if_odd};
+use crate::common::output::{Column, hex, notify, print, printable, table, utc, warn_if_odd};
+use crate::journals::doubts::ensure_overridden;
 use crate::journals::entry::{debited, describe_fate};
 use crate::journals::find::entries_table;
 use crate::money::format_amount;
@@ -51,7 +55,7 @@ Examples:
   tercet hold void --journal interbank hold-1
 
 A repetition prints the first result. A hold that has ended in another way is refused, with its fate: posted, voided, timed out or
-expired. `hold void` succeeds for a hold that has timed out, and warns if a part of the hold was posted.
+expired. `hold void` succeeds for a hold that has timed out, and says if a part of the hold was posted.
 
 A part is booked with `tercet append`: a POST entry whose link names the hold.")]
 pub(crate) struct OneArgs {
@@ -63,6 +67,8 @@ pub(crate) struct OneArgs {
     /// The hold's key
     #[arg(value_name = "KEY")]
     key: String,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Prints the receipt as one line of JSON
     #[arg(long)]
     json: bool,
@@ -160,6 +166,7 @@ async fn get_hold(
 
 /// Books or frees what is left of a hold.
 async fn resolve(args: OneArgs, relation: Relation) -> Result<(), Failure> {
+    let overrides = args.anyway.given()?;
     let client = args.endpoint.connect()?;
     let OneArgs { journal: name, key, json, .. } = &args;
     let (mut stored, left) = get_hold(&client, name, key).await?;
@@ -171,9 +178,12 @@ async fn resolve(args: OneArgs, relation: Relation) -> Result<(), Failure> {
     let mut receipt = None;
     if let Some(left) = left {
         if left.timeout_suspended {
-            warn(
-                "this hold is from before a takeover or a restore: its POST or VOID may be among the lost entries",
-            );
+            let finding = Finding {
+                doubt: Doubt::InheritedHold,
+                subject: format!("the {} of the hold {}", kind.as_str_name(), hex(&stored.content_hash)),
+                message: "this hold is from before a takeover or a restore: its POST or VOID may be among the lost entries".to_owned(),
+            };
+            ensure_overridden(&client, &journal, &overrides, &[finding]).await?;
         }
         let link =
             Link { relation: relation.into(), key: key.clone(), content_hash: stored.content_hash.clone() };
@@ -213,7 +223,10 @@ async fn resolve(args: OneArgs, relation: Relation) -> Result<(), Failure> {
         None => receipt_of_end(&client, name, &fate).await?,
     };
     if fate.partly_posted() {
-        warn("a part of this hold had been posted, and stays booked: `tercet hold show` tells how much");
+        notify(
+            Notice::PartlyPosted,
+            "a part of this hold had been posted, and stays booked: `tercet hold show` tells how much",
+        );
     }
     let cause = if fate.timed_out { " because it timed out" } else { "" };
     show(

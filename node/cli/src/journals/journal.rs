@@ -4,11 +4,11 @@ mod check;
 mod create;
 mod currencies;
 mod dry_run;
-mod production;
 
 use clap::{Args, Subcommand, ValueEnum};
+use tercet_clearing::once::append_as;
+use tercet_ledger::conversion::is_pending;
 use tercet_proto::canonical::{encode_entry, sha256};
-use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::limits::MAX_HOLD_TIMEOUT_SECONDS;
 use tercet_proto::v1;
@@ -18,8 +18,9 @@ use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, Has
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::once::{append, append_named};
+use crate::common::once::append_named;
 use crate::common::output::{Column, counted, hex, print, printable, table, utc};
+use crate::journals::doubts::ensure_overridden;
 
 /// Full name of [`v1::Journal`].
 const JOURNAL: &str = "tercet.v1.Journal";
@@ -29,7 +30,7 @@ const JOURNAL: &str = "tercet.v1.Journal";
 pub(crate) enum JournalCommand {
     /// Makes a journal; the same name with the same settings is the journal that exists
     Create(create::CreateArgs),
-    /// Adds a currency to a journal, turns a rule on, or sets the time-out of its holds
+    /// Adds a currency to a journal, raises its class, or sets the time-out of its holds
     Amend(AmendArgs),
     /// Lists what keeps a journal from being a production journal, with the commands that mend it
     Check(check::CheckArgs),
@@ -79,13 +80,10 @@ impl JournalName {
 #[command(after_help = "\
 Examples:
   tercet journal amend --journal interbank --add-currency USD
-  tercet journal amend --journal interbank --session-caps
-  tercet journal amend --journal interbank --unique-references --settle-by-account
   tercet journal amend --journal interbank --hold-timeout 30s
-  tercet journal amend --journal interbank --production --dry-run
+  tercet journal amend --journal interbank --class geo --dry-run
 
 Only the time-out can be changed again.
-If `tercet status` warns that unique references lack the payment rules, give --unique-references once more.
 A journal has at most 16 currencies. If all is so already, nothing is appended.")]
 pub(crate) struct AmendArgs {
     #[command(flatten)]
@@ -94,20 +92,11 @@ pub(crate) struct AmendArgs {
     name: JournalName,
     /// ISO 4217 code; may be given several times. Other currencies need their minor-unit digits, too: ABC:2
     #[arg(long = "add-currency", value_name = "CODE[:DIGITS]", value_delimiter = ',', value_parser = parse_currency)]
-    #[arg(required_unless_present_any = ["production", "session_caps", "unique_references", "settle_by_account", "hold_timeout", "own_hold_timeouts", "release_inherited_holds"])]
+    #[arg(required_unless_present_any = ["class", "hold_timeout", "own_hold_timeouts", "release_inherited_holds"])]
     currencies: Vec<v1::Currency>,
-    /// Makes it a production journal, for good, as class geo. `tercet journal check` lists what that needs and changes
-    #[arg(long)]
-    production: bool,
-    /// Lets a bank's credits count against its cap only within their own session, from the first session without postings
-    #[arg(long)]
-    session_caps: bool,
-    /// From now on, refuses a second payment of a bank with the same UETR, a second return with the same id, and postings to aliases
-    #[arg(long)]
-    unique_references: bool,
-    /// Checks FINAL account by account, for the sessions with caps that are prepared from now on
-    #[arg(long)]
-    settle_by_account: bool,
+    /// geo raises the journal's class, for good. A class cannot be lowered
+    #[arg(long, value_enum)]
+    class: Option<ClassArg>,
     /// Voids each later hold without an expiry date that is still open after this time, from 1s to 24h; `off` stops that for later holds
     #[arg(long, value_name = "DURATION", value_parser = parse_hold_timeout)]
     hold_timeout: Option<u32>,
@@ -167,7 +156,7 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
         JournalCommand::Amend(args) => {
             let asked = args.currencies.clone();
             Box::pin(amend(args)).await.map_err(|failure| currencies::explained(failure, &asked))?;
-            currencies::warn_of_nicknames(&asked);
+            currencies::tell_of_nicknames(&asked);
             Ok(())
         }
         JournalCommand::List(args) => {
@@ -185,14 +174,20 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
     }
 }
 
-async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
-    let overrides = production::overrides(&args.anyway, args.production)?;
-    args.session_caps |= args.production;
-    args.unique_references |= args.production;
-    args.settle_by_account |= args.production;
+async fn amend(args: AmendArgs) -> Result<(), Failure> {
+    let overrides = args.anyway.given()?;
     let client = args.endpoint.connect()?;
     let name = args.name.given();
     let mut journal = client.get_journal(&name, Consistency::Linearizable).await?;
+    let is_geo = journal.default_class() == DurabilityClass::Geo;
+    if is_geo && args.class == Some(ClassArg::City) {
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("{name} has class geo, and a class cannot be lowered"),
+        ));
+    }
+    let raises_class = !is_geo && args.class == Some(ClassArg::Geo);
+    let class = if raises_class { DurabilityClass::Geo } else { DurabilityClass::Unspecified };
     let mut done = "it was done before".to_owned();
     let mut suspended = 0;
     if args.release_inherited_holds {
@@ -201,30 +196,25 @@ async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
         "no hold is suspended".clone_into(&mut done);
     }
     let amendment = v1::Amendment {
-        production: args.production && !journal.production,
+        add_currencies: missing_currencies(&journal, args.currencies),
+        default_class: class.into(),
         hold_timeout_seconds: args.hold_timeout.filter(|seconds| *seconds != journal.hold_timeout_seconds),
         own_hold_timeouts: args.own_hold_timeouts && journal.own_hold_timeouts_from == 0,
         release_inherited_holds: suspended > 0,
-        unique_references: args.unique_references && lacks_unique_references(&journal),
-        settle_by_account: args.settle_by_account && journal.settle_by_account_from == 0,
-        ..still_to_amend(&journal, args.currencies, args.session_caps).unwrap_or_default()
+        ..Default::default()
     };
-    if amendment.production {
-        check::ensure_ready(&client, &args.endpoint, &journal).await?;
+    let mut findings = Vec::new();
+    if journal.all_rules_from == 0 && !amendment.add_currencies.is_empty() {
+        let accounts = client.accounts(&name, None).await?;
+        findings = currencies::floor_findings(&journal, &accounts, &amendment.add_currencies);
     }
-    let amendment = Some(amendment).filter(|amendment| *amendment != v1::Amendment::default());
     if args.dry_run {
-        return dry_run::show(&client, &journal, amendment.unwrap_or_default(), suspended, args.json).await;
+        return dry_run::show(&journal, &amendment, suspended, &findings, args.json);
     }
-    if args.production && journal.production {
-        production::confirm(&client, &journal, &overrides).await?;
-    }
-    if let Some(amendment) = amendment {
-        let receipt = if amendment.production {
-            production::place(&client, &name, &amendment_entry(&journal, amendment)?, &overrides).await?
-        } else {
-            append_amendment(&client, &journal, amendment).await?
-        };
+    if amendment != v1::Amendment::default() {
+        let entry = amendment_entry(&journal, amendment)?;
+        ensure_overridden(&client, &journal, &overrides, &findings).await?;
+        let receipt = append_named(&client, entry, |entry| append_as(&client, &name, entry, class)).await?;
         done = format!("amended by seq {}", receipt.seq);
         if suspended > 0 {
             done += &format!(", which releases {}", counted(suspended, "hold", "holds"));
@@ -240,30 +230,15 @@ async fn amend(mut args: AmendArgs) -> Result<(), Failure> {
         return show_one(&journal, true);
     }
     print(&format!(
-        "{name}: currencies {}; rules: {} ({done})",
+        "{name}: currencies {}; class {}; rules: {} ({done})",
         currencies_text(&journal),
+        class_text(journal.default_class()),
         rules_text(&journal)
     ))
 }
 
-/// Whether an amendment for unique references would add anything.
-const fn lacks_unique_references(journal: &v1::Journal) -> bool {
-    journal.unique_references_from == 0 || journal.payment_rules_from == 0
-}
-
-async fn append_amendment(
-    client: &Client,
-    journal: &v1::Journal,
-    amendment: v1::Amendment,
-) -> Result<v1::Receipt, Failure> {
-    let entry = amendment_entry(journal, amendment)?;
-    Ok(append_named(client, entry, |entry| append(client, &journal.name, entry)).await?)
-}
-
 fn amendment_entry(journal: &v1::Journal, amendment: v1::Amendment) -> Result<v1::Entry, Failure> {
-    let may_recur = amendment.hold_timeout_seconds.is_some()
-        || amendment.release_inherited_holds
-        || amendment.unique_references && journal.unique_references_from > 0;
+    let may_recur = amendment.hold_timeout_seconds.is_some() || amendment.release_inherited_holds;
     let mut entry = v1::Entry {
         key: "amendment".to_owned(),
         kind: Kind::Amendment.into(),
@@ -283,11 +258,7 @@ fn amendment_entry(journal: &v1::Journal, amendment: v1::Amendment) -> Result<v1
 }
 
 /// What a journal lacks of what is asked for. A known code with other digits is left in, for the cluster to refuse.
-fn still_to_amend(
-    journal: &v1::Journal,
-    currencies: Vec<v1::Currency>,
-    session_caps: bool,
-) -> Option<v1::Amendment> {
+fn missing_currencies(journal: &v1::Journal, currencies: Vec<v1::Currency>) -> Vec<v1::Currency> {
     let mut add_currencies = Vec::new();
     for asked in currencies {
         let is_it = |known: &v1::Currency| {
@@ -297,12 +268,7 @@ fn still_to_amend(
             add_currencies.push(asked);
         }
     }
-    let session_caps = session_caps && journal.session_caps_from == 0;
-    (session_caps || !add_currencies.is_empty()).then_some(v1::Amendment {
-        add_currencies,
-        session_caps,
-        ..Default::default()
-    })
+    add_currencies
 }
 
 fn show_one(journal: &v1::Journal, json: bool) -> Result<(), Failure> {
@@ -323,8 +289,8 @@ fn journals_table(journals: &[v1::Journal]) -> String {
         Column::Number("group"),
         Column::Text("created at"),
     ];
-    let has_production = journals.iter().any(|journal| journal.production);
-    columns.extend(has_production.then_some(Column::Text("production")));
+    let has_pending = journals.iter().any(is_unconverted);
+    columns.extend(has_pending.then_some(Column::Text("converted")));
     let rows: Vec<Vec<String>> = journals
         .iter()
         .map(|journal| {
@@ -337,7 +303,9 @@ fn journals_table(journals: &[v1::Journal]) -> String {
                 journal.group.to_string(),
                 utc(journal.created_at_us),
             ];
-            row.extend(has_production.then(|| if journal.production { "yes" } else { "no" }.to_owned()));
+            row.extend(
+                has_pending.then(|| if is_unconverted(journal) { "not yet" } else { "yes" }.to_owned()),
+            );
             row
         })
         .collect();
@@ -368,15 +336,19 @@ fn describe(journal: &v1::Journal) -> String {
     lines.join("\n")
 }
 
-/// The journal's clearing rules.
+fn is_unconverted(journal: &v1::Journal) -> bool {
+    is_pending(&journal.name, journal.all_rules_from)
+}
+
+/// The journal's choices, and the single rules of one that lacks some.
 fn rules_text(journal: &v1::Journal) -> String {
     let caps = format!("session caps from session {}", journal.session_caps_from);
     let timeout = format!("holds time out after {}s", journal.hold_timeout_seconds);
-    let rules = [
+    let has_all = journal.all_rules_from > 0;
+    let has_sessions = journal.days() == DaysRule::Sessions;
+    let single = [
         (journal.production, "production"),
         (journal.accounts() == AccountsRule::Declared, "declared accounts"),
-        (journal.days() == DaysRule::Sessions, "sessions"),
-        (journal.late() == LateRule::Roll, "late payments roll"),
         (journal.plain_names, "plain names"),
         (journal.session_caps_from > 0, caps.as_str()),
         (journal.payment_rules_from > 0, "unique references"),
@@ -385,10 +357,18 @@ fn rules_text(journal: &v1::Journal) -> String {
             "unique references (of level 4)",
         ),
         (journal.settle_by_account_from > 0, "settlement by account"),
+    ];
+    let rules = [
+        (has_all, "every rule"),
+        (is_unconverted(journal), "not converted yet"),
+        (has_sessions, "sessions"),
+        (has_all && !has_sessions, "no sessions"),
+        (journal.late() == LateRule::Roll, "late payments roll"),
         (journal.hold_timeout_seconds > 0, timeout.as_str()),
         (journal.own_hold_timeouts_from > 0, "holds may state a time-out"),
     ];
-    let rules: Vec<&str> = rules.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
+    let rules = rules.into_iter().chain(single.into_iter().filter(|_| !has_all));
+    let rules: Vec<&str> = rules.filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
     if rules.is_empty() { "-".to_owned() } else { rules.join(", ") }
 }
 
@@ -446,6 +426,7 @@ mod tests {
             business_date: "1999-01-04".to_owned(),
             hash_algorithm: HashAlgorithm::Sha256.into(),
             head: Some(v1::Head { seq: 6_471, chain_hash: vec![0xab; 32].into() }),
+            all_rules_from: 1,
             group: 0,
             created_at_us: 0,
             creation_record: vec![1, 2].into(),
@@ -475,23 +456,20 @@ mod tests {
 
     #[test]
     fn an_amendment_has_only_what_the_journal_lacks() {
-        let capped = v1::Journal { session_caps_from: 1, ..interbank() };
-        for (journal, asked, caps, expected) in [
-            (&capped, "CZK JPY:0", true, None),
-            (&capped, "CZK USD USD", true, Some(("USD", false))),
-            (&capped, "CZK:3", false, Some(("CZK:3", false))),
-            (&interbank(), "CZK", true, Some(("", true))),
-        ] {
-            let list = |text: &str| {
-                text.split_whitespace().map(|one| parse_currency(one).expect("a currency")).collect()
-            };
-            let expected = expected.map(|(added, session_caps)| v1::Amendment {
-                add_currencies: list(added),
-                session_caps,
-                ..Default::default()
-            });
-            assert_eq!(still_to_amend(journal, list(asked), caps), expected, "{asked}");
+        let list = |text: &str| {
+            Vec::from_iter(text.split_whitespace().map(|one| parse_currency(one).expect("a currency")))
+        };
+        for (asked, expected) in [("CZK JPY:0", ""), ("CZK USD USD", "USD"), ("CZK:3", "CZK:3")] {
+            assert_eq!(missing_currencies(&interbank(), list(asked)), list(expected), "{asked}");
         }
+    }
+
+    #[test]
+    fn a_journal_says_that_it_is_not_converted() {
+        let old = v1::Journal { all_rules_from: 0, plain_names: true, ..interbank() };
+        assert_eq!(rules_text(&old), "not converted yet, plain names");
+        assert_eq!(rules_text(&interbank()), "every rule, no sessions");
+        assert!(journals_table(&[interbank(), old]).trim_end().ends_with("not yet"));
     }
 
     #[test]

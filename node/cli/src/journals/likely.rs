@@ -1,5 +1,6 @@
 //! Finds out whether an account exists, and which one was probably meant if it does not.
 
+use tercet_clearing::records::fee_marking;
 use tercet_ledger::likeness::Skeleton;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::limits::MAX_BALANCE_PAGE;
@@ -23,6 +24,21 @@ pub(super) async fn exists(client: &Client, journal: &str, account: &str) -> Res
             Ok(!client.balances(journal, Some(account)).await?.is_empty())
         }
         declared => declared.map(|_| true),
+    }
+}
+
+/// Whether an account is marked as collecting fees.
+///
+/// # Errors
+/// What the cluster refused, or why it cannot be reached.
+pub(super) async fn collects_fees(
+    client: &Client,
+    journal: &str,
+    account: &str,
+) -> Result<bool, ClientError> {
+    match client.account(journal, &fee_marking(account)).await {
+        Err(error) if is_refused_as(&error, Reason::AccountNotFound) => Ok(false),
+        marking => Ok(marking?.rule.is_some_and(|rule| rule.role() != v1::account_rule::Role::Unspecified)),
     }
 }
 

@@ -10,7 +10,7 @@ use tercet_clearing::typed;
 use tercet_proto::canonical::encode_entry;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
@@ -22,7 +22,8 @@ use crate::common::books::digits_of_typed;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::once::{self, is_refused_as, parse_date, show};
-use crate::common::output::{print, printable, warn, warn_if_odd};
+use crate::common::output::{print, printable, warn_if_odd};
+use crate::journals::doubts::ensure_begun;
 use crate::journals::entry::amount_of;
 use crate::journals::journal::ClassArg;
 use crate::journals::likely;
@@ -36,6 +37,7 @@ Examples:
 
 The same command again books nothing and prints the first receipt, also on a later business date. So after exit code 4, or whenever you
 are not sure, repeat it with the same key. Another payment under a used key is refused. `tercet reverse` undoes a payment.
+The repetition of a payment that has been reversed or returned since pays nothing, and exits with 6.
 
 It reads the journal's currencies and business date, so it needs the right to read the journal as well as to append to it.")]
 pub(crate) struct PayArgs {
@@ -73,7 +75,8 @@ pub(crate) struct PayArgs {
 /// Books a payment, unless it is booked already.
 ///
 /// # Errors
-/// Exit code 2 for a wrong amount, currency or name, 3 if the cluster refuses the payment, 4 if the outcome is unknown.
+/// Exit code 2 for a wrong amount, currency or name, 3 if the cluster refuses the payment, 4 if the outcome is unknown, 6 if it was
+/// booked before and has been undone.
 pub(crate) async fn pay(args: PayArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await;
@@ -82,25 +85,15 @@ pub(crate) async fn pay(args: PayArgs) -> Result<(), Failure> {
     for name in [&args.key, &args.from, &args.to] {
         warn_if_odd(name);
     }
-    let new_accounts = new_accounts(&client, &args, &journal).await?;
+    ensure_accounts_exist(&client, &args, &journal).await?;
+    ensure_begun(&client, &journal, &entry).await?;
     let (receipt, booked) = book(&client, &args, &journal, entry).await?;
-    for account in new_accounts {
-        warn(&format!("this payment has opened the account {account}"));
-    }
-    let is_ahead = receipt.accounting_date.is_empty() && booked.business_date > journal.business_date;
-    if is_ahead {
-        warn(&format!(
-            "{} is after the journal's business date {}, but the money has moved: a payment cannot be scheduled",
-            booked.business_date, journal.business_date
-        ));
-    }
     let date =
         if receipt.accounting_date.is_empty() { &booked.business_date } else { &receipt.accounting_date };
     let what = printable(&format!(
-        "{}: {} is booked {} {date} by seq {} of {}",
+        "{}: {} is booked on {date} by seq {} of {}",
         args.key,
         describe(&booked, &journal),
-        if is_ahead { "with the date" } else { "on" },
         receipt.seq,
         journal.name
     ));
@@ -109,10 +102,9 @@ pub(crate) async fn pay(args: PayArgs) -> Result<(), Failure> {
     if is_new && !args.json {
         return print(&what);
     }
-    if receipt.replayed {
-        warn_if_undone(&client, &args).await;
-    }
-    show(&receipt, args.json, &what)
+    let standing = if receipt.replayed { ensure_not_undone(&client, &args).await } else { Ok(()) };
+    let shown = show(&receipt, args.json, &what);
+    standing.and(shown)
 }
 
 /// A journal that the caller may only append to appears not to exist.
@@ -158,21 +150,24 @@ fn entry_of(args: &PayArgs, journal: &v1::Journal) -> Result<v1::Entry, Failure>
     Ok(entry)
 }
 
-/// The accounts that the payment would open, each with a similar one that exists. Without declared accounts, a mistyped name is not refused.
-async fn new_accounts(
+/// Refuses a payment that would open an account. The nodes do that unless an earlier release has made the journal without declared accounts.
+async fn ensure_accounts_exist(
     client: &Client,
     args: &PayArgs,
     journal: &v1::Journal,
-) -> Result<Vec<String>, Failure> {
-    let mut found = Vec::new();
-    if journal.accounts() != AccountsRule::Declared && !journal.production {
-        for (account, other) in [(&args.from, &args.to), (&args.to, &args.from)] {
-            if !likely::exists(client, &journal.name, account).await? {
-                found.push(quote(account) + &likely::hint(client, &journal.name, account, Some(other)).await);
-            }
+) -> Result<(), Failure> {
+    if journal.accounts() == AccountsRule::Declared || journal.production {
+        return Ok(());
+    }
+    for (argument, account, other) in [("FROM", &args.from, &args.to), ("TO", &args.to, &args.from)] {
+        if !likely::exists(client, &journal.name, account).await? {
+            let hint = likely::hint(client, &journal.name, account, Some(other)).await;
+            let why = format!("there is no account {}{hint}; check its name", quote(account));
+            let refusal = Refusal::new(Reason::AccountUnknown, argument, why);
+            return Err(Failure::refused(refusal.because(Cause::AccountUndeclared)));
         }
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Appends the entry, or repeats the same payment of another business date. Returns the receipt and the entry that it belongs to.
@@ -282,14 +277,21 @@ async fn failure_of(client: &Client, args: &PayArgs, error: ClientError) -> Fail
 }
 
 /// Whoever repeats a reversed payment may believe that it is paid anew.
-async fn warn_if_undone(client: &Client, args: &PayArgs) {
+async fn ensure_not_undone(client: &Client, args: &PayArgs) -> Result<(), Failure> {
     match once::get(client, &args.journal, By::Key(args.key.clone())).await.map(|stored| stored.undone) {
-        Ok(None) => {}
-        Ok(Some(undone)) => warn(&format!(
-            "{} has been reversed or returned since, and is not paid again; a new payment needs a new key",
-            if undone.left.is_empty() { "this payment" } else { "a part of this payment" }
-        )),
-        Err(error) => warn(&format!("it is unknown whether this payment has been reversed since: {error}")),
+        Ok(None) => Ok(()),
+        Ok(Some(undone)) => {
+            let what = if undone.left.is_empty() { "this payment" } else { "a part of this payment" };
+            let why = format!(
+                "{what} has been reversed or returned since, and is not paid again; a new payment needs a new key"
+            );
+            Err(Failure::new(Exit::InPart, why))
+        }
+        Err(error) => {
+            let why =
+                format!("it is unknown whether this payment has been reversed since: {error}\n{REPEAT}");
+            Err(Failure::new(Exit::Unknown, why))
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use futures::StreamExt;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tercet_clearing::Notice;
 use tercet_proto::client::{Client, EntryChunks};
 use tercet_proto::json::{from_json, stored_entry_to_json};
 use tercet_proto::v1;
@@ -19,7 +20,7 @@ use crate::common::books::consistency;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::moments::parse_time;
-use crate::common::output::{Lines, warn};
+use crate::common::output::{Lines, notify};
 
 /// Arguments of `tercet read`.
 #[derive(Debug, Args)]
@@ -123,7 +124,10 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
         },
     }?;
     if let Some(to) = args.to.filter(|to| (1..args.from).contains(to)) {
-        warn(&format!("there are no entries to show: --to {to} is before --from {}", args.from));
+        notify(
+            Notice::NothingToShow,
+            &format!("there are no entries to show: --to {to} is before --from {}", args.from),
+        );
     } else if last.is_none() {
         // The read has succeeded, so a head that cannot be fetched only makes the message shorter.
         let journal = client.get_journal(&args.journal, consistency(args.local)).await;
@@ -132,7 +136,10 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
             Some(head) => format!(": its last entry is seq {head}"),
             None => String::new(),
         };
-        warn(&format!("journal {} has no entries to show from seq {}{end}", args.journal, args.from));
+        notify(
+            Notice::NothingToShow,
+            &format!("journal {} has no entries to show from seq {}{end}", args.journal, args.from),
+        );
     }
     Ok(())
 }
@@ -168,7 +175,10 @@ async fn selected_seqs(client: &Client, args: &ReadArgs) -> Result<(u64, u64), F
 async fn read_selection(client: &Client, args: &ReadArgs, request: v1::ReadRequest) -> Result<(), Failure> {
     let (first, last) = selected_seqs(client, args).await?;
     if last < first {
-        warn(&format!("journal {} has no entries to show in this range", args.journal));
+        notify(
+            Notice::NothingToShow,
+            &format!("journal {} has no entries to show in this range", args.journal),
+        );
         return Ok(());
     }
     let further = (last - first).min(args.limit.unwrap_or(u64::MAX) - 1);

@@ -3,6 +3,8 @@
 //! Invariant: doing it twice makes one entry. What is undone already in the way that is asked for is answered with the receipt of the
 //! entry that has done it.
 
+mod part;
+
 use clap::Args;
 use tercet_clearing::holds::{HoldHistory, booked_as, hold_of};
 use tercet_proto::client::Client;
@@ -29,9 +31,13 @@ const HASH_DIGITS: usize = 32;
 Examples:
   tercet reverse --journal interbank --key ord-29401
   tercet reverse --journal interbank --key ord-29401 --return
+  tercet reverse --journal interbank --key ord-29401 --amount 25.00 --refund-key refund-7
 
-Undoes what earlier returns have left of the entry. A part is given back with `tercet append`: a REVERSAL entry whose link says RETURNS.
-The key of a hold that has ended stands for all its POSTs. They are undone together, and each gets its own receipt.")]
+Undoes what earlier returns have left of the entry, with its fee. The key of a hold that has ended stands for all its POSTs. They are undone
+together, and each gets its own receipt.
+
+With --amount, that much goes back from the payee to the payer, and the fee stays paid. The same command again books nothing, so a second
+refund of the same amount needs a --refund-key of its own.")]
 pub(crate) struct ReverseArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -44,6 +50,12 @@ pub(crate) struct ReverseArgs {
     /// Marks it as a return of the payment (pacs.004) instead of a reversal
     #[arg(long = "return")]
     is_return: bool,
+    /// Returns only so much, such as 25.00. All returns together cannot exceed the payment
+    #[arg(long, value_name = "AMOUNT", allow_hyphen_values = true)]
+    amount: Option<String>,
+    /// Names this refund for good, so that it is booked only once [default: derived from the payment and the amount]
+    #[arg(long, value_name = "KEY", requires = "amount")]
+    refund_key: Option<String>,
     /// The business date to book it on: the present one, or the one before while its late session is open
     #[arg(long, value_name = "YYYY-MM-DD", value_parser = parse_date)]
     business_date: Option<String>,
@@ -61,6 +73,9 @@ pub(crate) async fn reverse(args: ReverseArgs) -> Result<(), Failure> {
     warn_if_odd(&args.key);
     let stored = once::get(&client, &args.journal, By::Key(args.key.clone())).await?;
     let targets = targets(&client, &args, stored).await?;
+    if let Some(amount) = &args.amount {
+        return Box::pin(part::refund(&client, &args, &targets, amount)).await;
+    }
     let relation = if args.is_return { Relation::Returns } else { Relation::Reverses };
     let (undone, due): (Vec<_>, Vec<_>) = targets
         .into_iter()

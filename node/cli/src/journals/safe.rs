@@ -6,11 +6,12 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use clap::Args;
+use tercet_clearing::Notice;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1::{Consistency, DurabilityClass};
 
 use super::journal::ClassArg;
-use crate::common::output::{notice, warn};
+use crate::common::output::{notice, notify};
 
 /// The pause between two looks at what waits.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -34,16 +35,19 @@ impl ReadClass {
     }
 }
 
-/// Warns if the journal goes on behind `safe`, the last entry that a safe reader is shown.
+/// Tells if the journal goes on behind `safe`, the last entry that a safe reader is shown.
 pub(super) fn tell_of_waiting(journal: &str, safe: u64, head: u64) {
     let entries = match head.saturating_sub(safe) {
         0 => return,
         1 => format!("seq {head} of {journal} waits"),
         _ => format!("seqs {} to {head} of {journal} wait", safe + 1),
     };
-    warn(&format!(
-        "{entries} for a site: see `tercet status`; `--class city` also shows what a takeover may give up"
-    ));
+    notify(
+        Notice::WaitsForSite,
+        &format!(
+            "{entries} for a site: see `tercet status`; `--class city` also shows what a takeover may give up"
+        ),
+    );
 }
 
 /// Tells when entries up to `to` begin to wait for a site, and when that is over.

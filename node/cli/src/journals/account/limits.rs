@@ -1,16 +1,17 @@
-//! The flags that set an account's limits in one currency.
+//! The flags that set an account's limits.
 
 use clap::Args;
-use tercet_clearing::typed;
+use tercet_clearing::{Notice, typed};
+use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 
 use crate::common::books::{digits_of, digits_of_typed};
 use crate::common::exit::Failure;
-use crate::common::output::warn;
+use crate::common::output::notify;
 use crate::money::format_amount;
 
-/// Limits in one currency.
+/// Limits in one currency, or no floor in any.
 #[derive(Debug, Args)]
 pub(super) struct Limits {
     /// The currency of the limits
@@ -23,33 +24,44 @@ pub(super) struct Limits {
     /// The lowest balance (credits - debits). The floor -1,000.00 is the same as the debit cap 1,000.00
     #[arg(long, value_name = "AMOUNT", allow_hyphen_values = true, requires = "currency")]
     floor: Option<String>,
+    /// No floor, as for a cash or equity account. Without --currency: in all the currencies that the journal has now
+    #[arg(long, conflicts_with_all = ["cap", "floor"])]
+    unlimited: bool,
     /// The highest balance
     #[arg(long, value_name = "AMOUNT", allow_hyphen_values = true, requires = "currency")]
     ceiling: Option<String>,
 }
 
 impl Limits {
-    /// Whether no amount is given.
+    /// Whether no limit is given.
     pub(super) const fn is_empty(&self) -> bool {
-        self.cap.is_none() && self.floor.is_none() && self.ceiling.is_none()
+        self.cap.is_none() && self.floor.is_none() && self.ceiling.is_none() && !self.unlimited
     }
 
-    pub(super) const fn has_cap(&self) -> bool {
-        self.cap.is_some()
-    }
-
-    /// The limits in minor units. Warns of a positive floor, which is usually a debit cap without its minus.
-    pub(super) fn read(&self, journal: &v1::Journal) -> Result<v1::Limit, Failure> {
+    /// The limits in minor units, one for each currency that is meant. Tells of a positive floor, which is usually a debit cap without its minus.
+    pub(super) fn read(&self, journal: &v1::Journal) -> Result<Vec<v1::Limit>, Failure> {
+        if self.currency.is_none() {
+            let lifted = journal.currencies.iter().filter(|_| self.unlimited);
+            let lifted = lifted.map(|it| v1::Limit {
+                currency: it.code.clone(),
+                floor: Some(NO_FLOOR),
+                ceiling: None,
+            });
+            return Ok(lifted.collect());
+        }
         let limit = self.parse(journal)?;
         if let Some(floor) = limit.floor.filter(|floor| *floor > 0) {
             let floor = format_amount(floor.into(), digits_of(journal, &limit.currency));
-            warn(&format!(
-                "with the floor {floor} {}, the account must keep that much and can owe nothing. To let it owe that amount, run \
+            notify(
+                Notice::PositiveFloor,
+                &format!(
+                    "with the floor {floor} {}, the account must keep that much and can owe nothing. To let it owe that amount, run \
                  `tercet account limit` with --cap {floor}",
-                limit.currency
-            ));
+                    limit.currency
+                ),
+            );
         }
-        Ok(limit)
+        Ok(vec![limit])
     }
 
     fn parse(&self, journal: &v1::Journal) -> Result<v1::Limit, Failure> {
@@ -64,7 +76,8 @@ impl Limits {
         let cap = amount("--cap", self.cap.as_deref(), typed::amount)?;
         let floor = amount("--floor", self.floor.as_deref(), typed::signed_amount)?;
         let ceiling = amount("--ceiling", self.ceiling.as_deref(), typed::signed_amount)?;
-        Ok(v1::Limit { currency: code.to_owned(), floor: floor.or(cap.map(|cap| -cap)), ceiling })
+        let floor = floor.or(cap.map(|cap| -cap)).or(self.unlimited.then_some(NO_FLOOR));
+        Ok(v1::Limit { currency: code.to_owned(), floor, ceiling })
     }
 }
 
@@ -96,6 +109,7 @@ mod tests {
             ("CNY --cap 1,000.00", Some(-100_000), None),
             ("CNY --cap 0 --ceiling 5", Some(0), Some(500)),
             ("CNY --floor -1,000.00 --ceiling=-0.01", Some(-100_000), Some(-1)),
+            ("CNY --unlimited --ceiling 5", Some(NO_FLOOR), Some(500)),
             ("CNY --floor 1000", Some(100_000), None),
         ] {
             assert_eq!(parse(flags), Ok((floor, ceiling)), "{flags}");
@@ -104,6 +118,7 @@ mod tests {
             ("CNY --cap -1000.00", "must not be negative"),
             ("CNY --cap 1,000", "ambiguous"),
             ("CNY --cap 1 --floor 1", "cannot be used with"),
+            ("CNY --cap 1 --unlimited", "cannot be used with"),
             ("RMB --cap 1", "the ISO 4217 code is CNY"),
         ] {
             assert!(parse(flags).is_err_and(|told| told.contains(why)), "{flags}");

@@ -1,35 +1,17 @@
 //! Shows how an account is after a change.
 
+use tercet_clearing::Notice;
 use tercet_clearing::records::{Tie, fee_marking};
 use tercet_proto::client::Client;
-use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Status;
 
 use super::Which;
-use super::show::{currencies_without_floor, limits_text};
+use super::reserving::declared;
+use super::show::{limits_text, role_text};
 use crate::common::exit::Failure;
 use crate::common::once;
-use crate::common::output::{printable, warn};
-
-/// Warns if a bank of a production journal cannot go into debit. The change is booked, so a failure to read is only a warning, too.
-pub(super) async fn warn_of_default_floors(client: &Client, journal: &v1::Journal, which: &Which) {
-    if !journal.production {
-        return;
-    }
-    let name = printable(&which.account);
-    match client.account(&which.journal, &which.account).await {
-        Ok(account) => {
-            let codes = currencies_without_floor(&account.rule.unwrap_or_default(), journal).join(", ");
-            if !codes.is_empty() {
-                warn(&format!(
-                    "{name} has no floor in {codes}. In a production journal that means 0, so it can pay only what it has received; `tercet account limit --cap AMOUNT` sets a debit cap"
-                ));
-            }
-        }
-        Err(error) => warn(&format!("it is unknown whether {name} has all its floors: {error}")),
-    }
-}
+use crate::common::output::{notify, printable};
 
 pub(super) async fn report(
     (client, journal): (&Client, &v1::Journal),
@@ -45,16 +27,16 @@ pub(super) async fn report(
         none if none.is_empty() => "no limits".to_owned(),
         limits => limits,
     };
-    let (role, status) =
-        (rule.role().as_str_name().to_lowercase(), rule.status().as_str_name().to_lowercase());
+    let (role, status) = (role_text(&rule), rule.status().as_str_name().to_lowercase());
     let mut by = format!("by seq {} of {}", receipt.seq, printable(&which.journal));
-    match client.account(&which.journal, &fee_marking(&which.account)).await {
-        Ok(_) => by.insert_str(0, "it collects fees; "),
-        Err(error) if once::is_refused_as(&error, Reason::AccountNotFound) => {}
+    match declared(client, &which.journal, &fee_marking(&which.account)).await {
+        Ok(Some(_)) => by.insert_str(0, "it collects fees; "),
+        Ok(None) => {}
         // The change itself is booked, so the command still succeeds.
-        Err(error) => {
-            warn(&printable(&format!("it is unknown whether {} collects fees: {error}", which.account)))
-        }
+        Err(error) => notify(
+            Notice::DetailUnread,
+            &printable(&format!("it is unknown whether {} collects fees: {error}", which.account)),
+        ),
     }
     let state = if let Some((tie, name)) = Tie::of(&rule) {
         let relation = if tie == Tie::Alias { "is another name of" } else { "may send for" };

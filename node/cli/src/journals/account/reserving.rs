@@ -6,11 +6,11 @@ use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::{self, AccountRule, Consistency};
 
-use super::{Limits, Which};
+use super::Which;
 use crate::common::exit::Failure;
 use crate::common::once::is_refused_as;
 
-/// None: the account is not declared.
+/// None: the account is not declared, although a conversion may have listed it.
 pub(super) async fn declared(
     client: &Client,
     journal: &str,
@@ -18,7 +18,10 @@ pub(super) async fn declared(
 ) -> Result<Option<v1::Account>, Failure> {
     match client.account(journal, name).await {
         Err(error) if is_refused_as(&error, Reason::AccountNotFound) => Ok(None),
-        found => Ok(Some(found?)),
+        found => {
+            Ok(Some(found?)
+                .filter(|it| it.rule.as_ref().is_some_and(|rule| rule.role() != Role::Unspecified)))
+        }
     }
 }
 
@@ -27,24 +30,19 @@ fn is_closed(account: &v1::Account) -> bool {
 }
 
 /// The declaration that reserves an account. One that was closed is opened again.
-pub(super) async fn reserve(mut which: Which) -> Result<(Which, AccountRule, Option<Limits>), Failure> {
+pub(super) async fn reserve(mut which: Which) -> Result<(Which, AccountRule), Failure> {
     let client = which.endpoint.connect()?;
     client.account(&which.journal, &which.account).await?;
     which.account = reservation(&which.account);
-    let was_ended = client
-        .account(&which.journal, &which.account)
-        .await
-        .is_ok_and(|it| it.changed_seq > it.declared_seq || is_closed(&it));
+    let was_ended = declared(&client, &which.journal, &which.account)
+        .await?
+        .is_some_and(|it| it.changed_seq > it.declared_seq || is_closed(&it));
     let role = if was_ended { Role::Unspecified } else { Role::Internal };
-    Ok((
-        which,
-        AccountRule { role: role.into(), status: Status::Frozen.into(), ..AccountRule::default() },
-        None,
-    ))
+    Ok((which, AccountRule { role: role.into(), status: Status::Frozen.into(), ..AccountRule::default() }))
 }
 
 /// The change that closes an account. A production journal reserves accounts without `reserved:NAME`, so that one is declared as closed.
-pub(super) async fn close(mut which: Which) -> Result<(Which, AccountRule, Option<Limits>), Failure> {
+pub(super) async fn close(mut which: Which) -> Result<(Which, AccountRule), Failure> {
     let mut rule = AccountRule { status: Status::Closed.into(), ..AccountRule::default() };
     if let Some(target) = which.account.strip_prefix(RESERVED).map(str::to_owned) {
         let client = which.endpoint.connect()?;
@@ -58,5 +56,5 @@ pub(super) async fn close(mut which: Which) -> Result<(Which, AccountRule, Optio
             }
         }
     }
-    Ok((which, rule, None))
+    Ok((which, rule))
 }

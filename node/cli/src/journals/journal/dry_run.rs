@@ -3,45 +3,33 @@
 //! Invariant: it appends nothing.
 
 use serde_json::json;
+use tercet_clearing::overrides::Finding;
 use tercet_proto::canonical::CurrencySpec;
-use tercet_proto::client::Client;
 use tercet_proto::limits::MAX_CURRENCIES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_proto::v1::account_rule::Role;
 
 use crate::common::exit::Failure;
-use crate::common::output::{counted, print, warn};
+use crate::common::output::{counted, print};
 
 /// `amendment` has only what the journal lacks. It releases `suspended` holds.
-pub(super) async fn show(
-    client: &Client,
+pub(super) fn show(
     journal: &v1::Journal,
-    amendment: v1::Amendment,
+    amendment: &v1::Amendment,
     suspended: u64,
+    findings: &[Finding],
     as_json: bool,
 ) -> Result<(), Failure> {
     let refuse = |reason, why: &str| Err(Failure::refused(Refusal::new(reason, "", why)));
-    if amendment.session_caps && journal.days() != v1::DaysRule::Sessions {
-        return refuse(Reason::SessionsUnused, "session caps need a journal with sessions");
-    }
-    if amendment.settle_by_account && !amendment.session_caps && journal.session_caps_from == 0 {
-        return refuse(Reason::SessionsUnused, "settlement by account needs session caps");
-    }
     if journal.currencies.len() + amendment.add_currencies.len() > MAX_CURRENCIES {
         return refuse(
             Reason::CurrencyConflict,
             &format!("a journal has at most {MAX_CURRENCIES} currencies"),
         );
     }
-    let accounts = client.accounts(&journal.name, None).await?;
-    let banks = accounts
-        .iter()
-        .filter_map(|account| account.rule.as_ref())
-        .filter(|rule| rule.role() == Role::Position);
-    let capped = banks.filter(|rule| rule.limits.iter().any(|limit| limit.floor.is_some())).count() as u64;
-    let (mut effects, mut doubts) = (Vec::new(), Vec::new());
+    let mut effects = Vec::new();
+    let mut doubts = Vec::from_iter(findings.iter().map(|finding| finding.message.clone()));
     for v1::Currency { code, digits } in &amendment.add_currencies {
         let iso = CurrencySpec::of_iso(code).map(|known| u32::from(known.digits));
         if journal.currencies.iter().any(|known| known.code == *code)
@@ -54,23 +42,15 @@ pub(super) async fn show(
             .ok_or_else(|| Failure::input(format!("{code} needs its digits, such as {code}:2")))?;
         effects.push(format!("{code} would be added, with {digits} digits"));
         doubts.extend(iso.is_none().then(|| format!("{code} is no currency of ISO 4217 with minor units")));
-        let accounts = counted(capped, "capped account", "capped accounts");
-        if journal.production || amendment.production {
-            doubts.push(format!("every bank would have the floor 0 in {code} until another is set"));
-        } else if capped > 0 {
-            doubts.push(format!("{accounts} would have no cap in {code} until one is set"));
+        if journal.production {
+            effects.push(format!("every bank would have the floor 0 in {code} until another is set"));
         }
     }
-    effects.extend(amendment.production.then(|| "it would be a production journal, for good".to_owned()));
-    if amendment.session_caps {
-        effects.push("session caps would be turned on".to_owned());
-        doubts.extend(
-            (capped == 0 && !amendment.production).then(|| "no POSITION account has a cap yet".to_owned()),
+    if amendment.default_class() == v1::DurabilityClass::Geo {
+        effects.push(
+            "its class would be geo, for good: payments would wait for the remote site, and be refused without it".to_owned(),
         );
     }
-    effects.extend(amendment.unique_references.then(|| "references would be unique from here on".to_owned()));
-    effects
-        .extend(amendment.settle_by_account.then(|| "FINAL would be checked account by account".to_owned()));
     effects.extend(amendment.hold_timeout_seconds.map(|seconds| match seconds {
         0 => "later holds would not time out".to_owned(),
         _ => format!("later holds without an expiry date would time out after {seconds}s"),
@@ -85,7 +65,6 @@ pub(super) async fn show(
                 .to_owned(),
         );
     }
-    doubts.iter().for_each(|doubt| warn(doubt));
     if as_json {
         return print(
             &json!({ "journal": journal.name, "dry_run": true, "effects": effects, "implausible": doubts })
@@ -93,5 +72,6 @@ pub(super) async fn show(
         );
     }
     let effects = if effects.is_empty() { "all is so already".to_owned() } else { effects.join("; ") };
-    print(&format!("{}: {effects}\ndry run: nothing was changed", journal.name))
+    let doubts = Vec::from_iter(doubts.iter().map(|doubt| ["\nimplausible: ", doubt].concat())).concat();
+    print(&format!("{}: {effects}{doubts}\ndry run: nothing was changed", journal.name))
 }
