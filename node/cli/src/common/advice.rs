@@ -124,7 +124,7 @@ fn for_cause(cause: Cause, fact: &dyn Fn(&str) -> Option<String>) -> Option<Stri
             format!("run {} first", Vec::from_iter(commands).join(", "))
         }
         Cause::NodesBehind => "`tercet member remove` does that".into(),
-        Cause::RecordDamaged | Cause::NodeJustStarted => return None,
+        Cause::RecordDamaged | Cause::NodeJustStarted | Cause::SiteAway => return None,
     })
 }
 
