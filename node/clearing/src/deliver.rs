@@ -45,12 +45,11 @@ use self::plan::{MAX_NUMBER, Terms};
 use self::plans::Plans;
 use self::run::Run;
 use self::sort::Sorter;
+use crate::Notice;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::house::house_name;
 use crate::import::sources::Sources;
-use crate::once;
-use crate::records::delivery_key;
 use crate::text::counted;
 
 /// How often a run begins again because another one has recorded a batch first.
@@ -70,41 +69,23 @@ pub struct Delivered {
     pub ended: Result<(), Failure>,
 }
 
-/// The journal's plans. None: only the outbox keeps the progress, of which the user is warned.
-async fn plans<'a>(
+/// The journal's plans. None: the run makes a copy, whose progress only its folder keeps.
+fn plans<'a>(
     context: Context<'a>,
     order: &Order,
     journal: &'a v1::Journal,
 ) -> Result<Option<Plans<'a>>, Failure> {
-    let client = context.journals;
     if order.is_local || Mutant::PlansUnread.is_planted() {
         return Ok(None);
     }
-    if let Some(facts) = journal.delivery.filter(|facts| facts.may_record) {
-        return Ok(Some(Plans { client, journal, facts, is_city: order.includes_city }));
-    }
-    if journal.production {
+    let facts = journal.delivery.filter(|facts| facts.may_record).ok_or_else(|| {
         let why = format!(
-            "{} is a production journal, so a delivery must record its progress there, which needs the role deliverer. For a copy that no bank collects, give --local and another folder",
+            "a delivery must record its progress in the journal {}, which needs the role deliverer. For a copy that no bank collects, give --local and another folder",
             journal.name
         );
-        return Err(Failure::new(FailureKind::Refused, why));
-    }
-    if order.adopts || !order.last_files.is_empty() {
-        return Err(Failure::input(
-            "--last-file and --adopt use the progress in the journal, which needs the role deliverer",
-        ));
-    }
-    let others = if once::is_taken(client, &journal.name, &delivery_key(1, "")).await? {
-        ". The journal records another delivery, whose files have the same numbers and other contents"
-    } else {
-        ""
-    };
-    context.host.warn(&format!(
-        "only {} remembers how far this delivery is, so no standby can continue it: keeping that in the journal needs the role deliverer{others}",
-        order.out.display()
-    ));
-    Ok(None)
+        Failure::new(FailureKind::Refused, why)
+    })?;
+    Ok(Some(Plans { client: context.journals, journal, facts, is_city: order.includes_city }))
 }
 
 fn check_banks(order: &Order, accounts: &[v1::Account]) -> Result<(), Failure> {
@@ -153,9 +134,12 @@ impl Run<'_> {
         if *self.outbox()?.progress() == latest.plan.after
             && let Err(error) = plans.record_offered(latest).await
         {
-            self.context.host.warn(&format!(
-                "a new outbox would write the last files again, because this is not recorded: {error}"
-            ));
+            self.context.host.notify(
+                Notice::NotSummarised,
+                &format!(
+                    "a new outbox would write the last files again, because this is not recorded: {error}"
+                ),
+            );
         }
         Ok(())
     }
@@ -170,7 +154,10 @@ pub async fn deliver(context: Context<'_>, order: &Order) -> Result<Delivered, F
     check_banks(order, &accounts)?;
     let originals = (&order.originals[..], order.table.clone());
     let sources = Sources::new(host, originals, (&journal, &accounts), (&order.out, folder.scratch()))?;
-    let plans = plans(context, order, &journal).await?;
+    let plans = plans(context, order, &journal)?;
+    if order.is_local && folder.progress().is_untouched() {
+        folder.note_copy()?;
+    }
     let mut run = Run {
         context,
         order,
@@ -191,20 +178,25 @@ pub async fn deliver(context: Context<'_>, order: &Order) -> Result<Delivered, F
         counts: Counts::default(),
     };
     let mut ended = Box::pin(run.rounds()).await?;
-    let (files, offered) = run.outbox()?.outcome();
+    let (files, mut offered) = run.outbox()?.outcome();
     if offered.is_ok() {
         run.record_offered().await?;
     }
     let (counts, last_seq) = (run.counts, run.last_seq);
-    for (count, what) in [
+    for (count, notice, what) in [
         (
             counts.without_details,
-            "had no original, fitted no message or credited several banks, and went out as rows without customers",
+            Notice::DeliveredAsAsked,
+            "had no original or credited several banks, and went out as rows without customers",
         ),
-        (counts.without_bank, "credited no POSITION account, and went to no bank"),
+        (counts.as_rows, Notice::DeliveredForm, "fitted no message, and went out as rows"),
+        (counts.without_bank, Notice::NoBank, "credited no POSITION account, and went to no bank"),
     ] {
         if count > 0 {
-            host.warn(&format!("{} {what}", counted(count, "payment or return", "payments or returns")));
+            host.notify(
+                notice,
+                &format!("{} {what}", counted(count, "payment or return", "payments or returns")),
+            );
         }
     }
     let waiting = if ended.is_ok() { run.waiting().await? } else { run.head().saturating_sub(last_seq) };
@@ -215,8 +207,8 @@ pub async fn deliver(context: Context<'_>, order: &Order) -> Result<Delivered, F
         );
         ended = Err(Failure::new(FailureKind::InPart, why));
     }
-    if let (Err(_), Err(failure)) = (&offered, &ended) {
-        host.warn(&failure.message);
+    if let (Err(first), Err(second)) = (&mut offered, &ended) {
+        first.message = format!("{}\n{second}", first.message);
     }
     Ok(Delivered {
         counts,

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - The same payments again book nothing and get their first answers, however the files are named or saved.
 //! - Payments are booked in the order of the files, and returns after all payments.
+//! - Nothing is booked or answered in a journal that lacks a rule.
 //! - A message is answered only when the outcome of all its transactions is known.
 //! - Memory does not grow with the number of files: one large file is held at a time, or a few MiB of small ones.
 //!
@@ -10,10 +11,10 @@
 //! |---|---|
 //! | `files`, `complete`, `input` | which files are read, whether they are whole, and what they hold |
 //! | `check` | shows that, without a cluster |
-//! | `production` | what a production journal demands of an order and its files |
+//! | `doubts` | what holds a file back, and its waivers |
 //! | `route` | who pays whom, and what is never booked |
 //! | `books`, `calendar` | the journal and its dates |
-//! | `init`, `names`, `relays` | how `--init` makes them |
+//! | `missing`, `names`, `relays` | the commands that make what the journal lacks |
 //! | `keys`, `entries`, `payload` | the entry of a transaction |
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals`, `held`, `paid` | the payments of a return |
@@ -33,21 +34,21 @@ mod claims;
 mod columns;
 mod complete;
 mod details;
+mod doubts;
 mod entries;
 mod files;
 mod groups;
 mod guard;
 mod held;
 mod history;
-mod init;
 mod input;
 mod keys;
 mod legacy;
+mod missing;
 mod names;
 mod originals;
 mod paid;
 mod payload;
-mod production;
 mod rejections;
 mod relays;
 mod repetitions;
@@ -67,20 +68,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tercet_iso20022::table::Options;
+use tercet_proto::reason::Reason;
+use tercet_proto::text::quote;
 
 use self::answers::Answers;
 use self::books::Books;
 pub use self::check::{CheckedPart, Refusals};
 use self::files::InputFile;
-use self::input::{Reader, Rules};
+use self::input::{Part, Rules};
 pub(crate) use self::keys::is_imported;
+use self::missing::{Needs, Present};
 pub use self::payload::Payload;
 use self::report::Report;
 pub use self::report::{Described, Finding, Listener, Recorded, Tally};
 pub(crate) use self::versions::definition_key;
-use crate::context::{Context, Host};
+use crate::context::{Context, Host, Work};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;
+use crate::once::is_refused_as;
 use crate::overrides::Overrides;
 use crate::participants::Banks;
 
@@ -89,23 +94,19 @@ use crate::participants::Banks;
 pub struct Order {
     /// Files and folders.
     pub paths: Vec<PathBuf>,
-    /// Whether the journal, currencies and banks that the files need are made.
-    pub init: bool,
     /// The clearing house's name. None: the journal's.
     pub system: Option<String>,
     /// The participant whose inbox this is.
     pub sender: Option<String>,
-    /// Whether the files may debit any bank. A production journal needs this or `sender`.
+    /// Whether the files may debit any bank. An import needs this or `sender`.
     pub any_sender: bool,
-    /// The doubts that are overridden in a production journal, for the files that `paths` names itself.
+    /// The doubts that are overridden, for the files that `paths` names itself.
     pub overrides: Overrides,
     pub roll_late: bool,
     pub allow_test: bool,
     pub payload: Option<Payload>,
     /// Whether a changed row counts as the booked payment unless it certainly has another customer.
     pub assumes_same_customers: bool,
-    /// Whether a file is held back until it is known to be complete.
-    pub only_complete: bool,
     /// The transactions that the operator knows to be no repetitions, as `FILE` or `FILE#POSITION`.
     pub not_repeated: Vec<String>,
     /// The folder for the answers.
@@ -127,10 +128,62 @@ impl<'a> Import<'a> {
         Ok(Self { order, files })
     }
 
-    fn reader<'f>(&self, host: &'f dyn Host, is_check: bool) -> Reader<'f> {
-        let order = Arc::new(self.order.clone());
-        let banks = Arc::new(Banks::new(&[], order.system.as_deref().unwrap_or(DEFAULT_HOUSE)));
-        Reader::new(host, Rules { order, banks, currencies: Vec::new(), is_check, is_production: false })
+    /// The rules by which the files are read without a journal.
+    fn rules(&self) -> Rules {
+        let banks = Arc::new(Banks::new(&[], self.system()));
+        Rules { order: Arc::new(self.order.clone()), banks, ..Rules::default() }
+    }
+
+    fn system(&self) -> &str {
+        self.order.system.as_deref().unwrap_or(DEFAULT_HOUSE)
+    }
+
+    /// Adds to a failure the commands that make what the files and their sender need.
+    fn advise(&self, host: &dyn Host, mut failure: Failure, rules: &Rules, present: &Present<'_>) -> Failure {
+        let (progress, mut needs) = (host.begin(Work::Reading(self.bytes())), Needs::default());
+        for file in &self.files {
+            let parts = rules.read(file);
+            let usable = parts.iter().filter(|part| part.kind.moves_money() && part.doubts.is_empty());
+            usable.flat_map(Part::transactions).for_each(|it| needs.add(&it));
+            progress(file.bytes);
+        }
+        failure.message += &needs.advice(present);
+        failure
+    }
+
+    /// Reads the journal, and refuses an order that it cannot take.
+    async fn open<'c>(&self, context: Context<'c>, journal: &str) -> Result<(Books<'c>, Rules), Failure> {
+        let (order, rules) = (self.order, Rules { needs_markers: true, ..self.rules() });
+        if order.sender.is_none() && !order.any_sender {
+            return Err(Failure::input(
+                "say whose files these are with --sender ID, or give --any-sender if they may debit any bank",
+            ));
+        }
+        let settings = match context.journals.get_journal(journal).await {
+            Err(error) if is_refused_as(&error, Reason::JournalNotFound) => {
+                let present = Present {
+                    journal,
+                    system: self.system(),
+                    has_settlement_account: false,
+                    currencies: &[],
+                    banks: &rules.banks,
+                    has_account: &|_| false,
+                };
+                return Err(self.advise(context.host, error.into(), &rules, &present));
+            }
+            settings => settings?,
+        };
+        let books = Books::open(context, settings, order).await?;
+        let rules = Rules { banks: Arc::clone(&books.banks), currencies: books.currencies.clone(), ..rules };
+        // Its true payments would be answered with a rejection, and then be booked by the next import.
+        if let Some(sender) = order.sender.as_deref().filter(|sender| !books.banks.knows_sender(sender)) {
+            let failure = Failure::input(format!(
+                "--sender: {} is no bank, alias or delegate of the journal {journal}; correct it, or declare it with `tercet account`",
+                quote(sender)
+            ));
+            return Err(books.with_present(|present| self.advise(context.host, failure, &rules, present)));
+        }
+        Ok((books, rules))
     }
 
     fn bytes(&self) -> u64 {
@@ -138,13 +191,9 @@ impl<'a> Import<'a> {
     }
 
     /// Reads the files without a journal. Returns a summary of each part, unless the listener takes the single findings.
-    pub fn check(
-        &self,
-        host: &dyn Host,
-        listener: &mut dyn Listener,
-    ) -> Result<(Vec<CheckedPart>, Refusals), Failure> {
+    pub fn check(&self, listener: &mut dyn Listener) -> Result<(Vec<CheckedPart>, Refusals), Failure> {
         listener.begin(self.bytes());
-        check::check(&self.files, &mut self.reader(host, true), listener)
+        check::check(&self.files, &Rules { is_check: true, ..self.rules() }, listener)
     }
 
     /// Books and answers the files. What is decided before a failure is answered, too.
@@ -155,28 +204,16 @@ impl<'a> Import<'a> {
         listener: &mut dyn Listener,
     ) -> Result<Tally, Failure> {
         let order = self.order;
-        let answers = order.answers.clone().map(|folder| Answers::new(context.host, folder, order.envelope));
-        let answers = answers.transpose()?;
-        let mut books = Books::open(context, journal, order).await?;
-        let mut files = self.files.clone();
-        if let Some(settings) = books.production() {
-            production::check_order(order, settings, &books.banks)?;
-            files.retain(|file| !complete::is_marker(&file.path, file.bytes, true));
-        }
-        let mut reader = self.reader(context.host, false).for_production(books.production().is_some());
-        if order.init {
-            init::init(&books, order, &files, &mut reader).await?;
-            books = Books::open(context, journal, order).await?;
-        }
+        let (mut books, rules) = self.open(context, journal).await?;
         if order.roll_late {
             books.calendar.roll_closed_days()?;
         }
-        reader.follow(&books.banks, &books.currencies);
+        let answers = order.answers.clone().map(|folder| Answers::new(context.host, folder, order.envelope));
+        books.answers = answers.transpose()?;
         listener.begin(self.bytes());
         let mut report = Report::new(listener);
-        books.answers = answers;
-        let ended = Box::pin(run::run(&books, &files, &mut reader, &mut report)).await;
+        let ended = Box::pin(run::run(&books, &self.files, &rules, &mut report)).await;
         let synced = books.answers.as_ref().map_or(Ok(()), Answers::sync);
-        report.end(&books.journal, ended.and(synced))
+        report.end(&books, ended.and(synced))
     }
 }

@@ -101,11 +101,6 @@ impl Banks {
         banks
     }
 
-    /// The number of banks.
-    pub(crate) fn len(&self) -> usize {
-        self.accounts.len()
-    }
-
     /// Every name that is declared.
     pub(crate) fn declared(&self) -> impl Iterator<Item = &str> {
         self.participants.keys().map(String::as_str)

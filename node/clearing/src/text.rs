@@ -11,6 +11,15 @@ pub fn printable(text: &str) -> String {
     tercet_proto::text::shown(text).into_owned()
 }
 
+/// One argument, as a shell takes it.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:,=@+".contains(c)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// A number with the matching noun, for example `1 entry`, `6,471 entries`.
 #[must_use]
 pub fn counted(count: u64, one: &str, many: &str) -> String {

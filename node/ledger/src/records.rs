@@ -30,8 +30,6 @@ pub const IMPORT_MESSAGE: &str = "import-message";
 pub const IMPORT_DEFINITION: &str = "import-definition";
 /// The beginning of the key of a NOTE that lists rejected transactions.
 pub const IMPORT_REJECTED: &str = "import-rejected";
-/// The beginning of the key of an entry of `import --init`.
-pub const IMPORT_INIT: &str = "init";
 /// The beginning of the key of a session's end that a calendar has asked for.
 pub const CALENDAR: &str = "calendar";
 /// The `instruction_id` of a DAY_SEAL whose date's pack shows each POST with the references of its hold.

@@ -28,8 +28,6 @@ impl Listener for Lines {
         self.0.push(serde_json::to_value(finding).map_err(|error| Failure::failed(error.to_string()))?);
         Ok(())
     }
-
-    fn warn(&mut self, _: &str) {}
 }
 
 impl House<'_> {

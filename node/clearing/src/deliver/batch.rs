@@ -153,8 +153,10 @@ pub(super) struct Content {
 pub struct Counts {
     pub payments: u64,
     pub reversals: u64,
-    /// Those of them that came in a message or with details, and went out without.
+    /// Those of them that came with details, and went out without.
     pub without_details: u64,
+    /// Those that came in a message, and went out as a row that holds their element.
+    pub as_rows: u64,
     pub without_bank: u64,
 }
 
@@ -163,6 +165,7 @@ impl std::ops::AddAssign for Counts {
         self.payments += other.payments;
         self.reversals += other.reversals;
         self.without_details += other.without_details;
+        self.as_rows += other.as_rows;
         self.without_bank += other.without_bank;
     }
 }

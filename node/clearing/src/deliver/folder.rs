@@ -35,6 +35,8 @@ const MARKS: &str = "chain";
 const PLANS: &str = "plans";
 /// Exists once another outbox is known to deliver the journal.
 const SHARED: &str = "shared";
+/// Exists if the first run had `--local`.
+const COPY: &str = "local";
 const WAITING: &str = "waiting";
 const VERSION: u32 = 1;
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -167,6 +169,16 @@ impl Folder {
         self.own.join("scratch")
     }
 
+    /// Keeps a later run from taking this folder for the banks' outbox.
+    pub(super) fn note_copy(&self) -> Result<(), Failure> {
+        self.put_flag(COPY)
+    }
+
+    fn put_flag(&self, name: &str) -> Result<(), Failure> {
+        let path = self.own.join(name);
+        if path.exists() { Ok(()) } else { NewFile::new(&path, Access::Ordinary).put(&[]).map_err(at(&path)) }
+    }
+
     fn staging(&self, batch: u64) -> PathBuf {
         self.own.join(format!("batch-{batch}"))
     }
@@ -245,8 +257,11 @@ impl Outbox for Folder {
     }
 
     fn note_others(&self) -> Result<(), Failure> {
-        let path = self.own.join(SHARED);
-        if path.exists() { Ok(()) } else { NewFile::new(&path, Access::Ordinary).put(&[]).map_err(at(&path)) }
+        self.put_flag(SHARED)
+    }
+
+    fn is_copy(&self) -> bool {
+        self.own.join(COPY).exists()
     }
 
     fn stage(&mut self, files: &Files, skipped: &LastFiles) -> Result<u32, Failure> {

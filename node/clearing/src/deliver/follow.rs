@@ -14,6 +14,7 @@ use super::plan::{LastFiles, Plan, Step};
 use super::plans::{Plans, Recorded};
 use super::progress::{Files, Progress};
 use super::run::Run;
+use crate::Notice;
 use crate::failure::{Failure, FailureKind};
 
 /// The plans from which the banks of `--last-file` lack files.
@@ -162,7 +163,7 @@ impl Run<'_> {
         plan: &Plan,
         skipped: LastFiles,
         lacking: &Lacking,
-    ) -> Result<Vec<&'static str>, Failure> {
+    ) -> Result<Vec<(Notice, &'static str)>, Failure> {
         let files = format!("the files of seq {} to {}", plan.first_seq(), plan.after.seq);
         let mut overruled = Vec::new();
         if self.omits_customers(plan, &skipped).await? {
@@ -174,12 +175,15 @@ impl Run<'_> {
                 );
                 return Err(Self::unwritable(&why, lacking));
             }
-            overruled.push("without the customers that --originals has");
+            overruled.push((Notice::DeliveredAsAsked, "without the customers that --originals has"));
         }
         let envelope = self.order.envelope;
         if self.gives_other_files(plan.with_terms(|terms| terms.sender.envelope = envelope), &skipped).await?
         {
-            overruled.push(if envelope { "without --envelope" } else { "with --envelope" });
+            overruled.push((
+                Notice::DeliveredForm,
+                if envelope { "without --envelope" } else { "with --envelope" },
+            ));
         }
         let Some(counts) = self.try_stage(plan, skipped).await? else {
             let why = format!(
@@ -226,10 +230,10 @@ impl Run<'_> {
             let mut skipped: LastFiles =
                 had.banks.iter().map(|(name, bank)| (name.clone(), bank.files)).collect();
             skipped.extend(self.order.last_files.clone());
-            self.warn_of_gaps(plan, &had);
+            self.ensure_no_gap(plan, &had)?;
             let overruled = self.stage_again(plan, skipped, &lacking).await?;
-            for form in overruled.into_iter().filter(|form| warned.insert(*form)) {
-                self.context.host.warn(&format!(
+            for (notice, form) in overruled.into_iter().filter(|(_, form)| warned.insert(*form)) {
+                self.context.host.notify(notice, &format!(
                     "from seq {} on, files that an earlier run has recorded are written as it made them, {form}; only new files follow the \
                      flags of this run",
                     plan.first_seq()
@@ -245,7 +249,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn warn_of_gaps(&self, plan: &Plan, had: &Progress) {
+    /// Stops before files whose predecessors only another outbox has. A void plan goes on from the numbers that the banks have named.
+    fn ensure_no_gap(&self, plan: &Plan, had: &Progress) -> Result<(), Failure> {
         let has_gap = |bank: &&String| {
             !self.order.last_files.contains_key(*bank) && plan.files_before(bank) > had.files_of(bank)
         };
@@ -256,8 +261,14 @@ impl Run<'_> {
             .filter(has_gap)
             .map(|bank| (bank.as_str(), plan.files_before(bank)))
             .peekable();
-        if gaps.peek().is_some() {
-            self.context.host.warn(&format!("only another outbox has the files up to {}", listed(gaps)));
+        if gaps.peek().is_none() || plan.step == Step::Void || self.order.begins {
+            return Ok(());
         }
+        let why = format!(
+            "only another outbox has the files up to {}. Ask these banks for the last file that they have collected, and run this once \
+             with --last-file BANK=N",
+            listed(gaps)
+        );
+        Err(Failure::new(FailureKind::InPart, why))
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! | the outbox | what happens |
 //! |---|---|
-//! | is new | it begins after the last plan whose files some outbox has offered |
+//! | is new | once the operator has confirmed it, it begins after the last plan whose files some outbox has offered |
 //! | is behind | it writes the files of the plans that it lacks |
 //! | is ahead | its progress is recorded: it is older than the plans, or a takeover or a restore has lost some |
 //! | has left the plans | nothing, until an operator decides |
 //!
 //! Invariants: nothing is declared void unless the operator has named that very seq; a decision is recorded before any file shows it.
 
-use tercet_proto::v1::get_entry_request::By;
+use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
 use super::declared::banks;
@@ -19,16 +19,14 @@ use super::plan::{LastFiles, Plan};
 use super::plans::{Plans, Recorded};
 use super::progress::Progress;
 use super::run::Run;
+use crate::Notice;
 use crate::failure::{Failure, FailureKind};
-use crate::once;
 use crate::text::{counted, printable};
 
 /// So many banks are named in a message.
 const BANKS_SHOWN: usize = 20;
 const DOUBT: &str =
     "a restore, or a takeover after --class city, may have lost the record of the last deliveries";
-/// A journal whose entries all came within this time is not suspected of earlier deliveries.
-const NEW_JOURNAL_US: i64 = 3_600_000_000;
 
 /// Where an outbox stands among the plans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,35 +47,40 @@ pub(super) fn listed<'b>(banks: impl Iterator<Item = (&'b str, u64)>) -> String 
     shown.join(",")
 }
 
-/// Whether the operator has said that the banks collect from an outbox that ends at `seq`, and has never followed a plan. `--adopt` is about
-/// the files that it has. `--begin` takes none that were written after the journal's amendment, because those are a preview.
-const fn is_confirmed(order: &Order, seq: u64, production_from: u64) -> bool {
-    order.adopts && seq > 0 || order.begins && seq < production_from
+/// Whether the banks are known to collect from an outbox that ends at `seq`, and has never followed a plan. `--adopt` is about the files
+/// that it has. One that an earlier release has filled goes on by itself if its journal needed no record then. Any other with files is a
+/// preview, which `--begin` does not take.
+const fn is_confirmed(order: &Order, journal: &v1::Journal, seq: u64, is_copy: bool) -> bool {
+    let is_older = !is_copy && (!journal.production || seq < journal.production_from);
+    let was_amended_by_hand = journal.production && journal.production_from != journal.all_rules_from;
+    if seq == 0 { order.begins } else { order.adopts || is_older && (order.begins || !was_amended_by_hand) }
 }
 
 impl Run<'_> {
-    /// Refuses the first plan of a production journal, unless the operator has said that the banks collect from this outbox.
-    fn ensure_begun(&self) -> Result<(), Failure> {
-        if !self.journal.production || self.latest.is_some() || self.names_every_bank() {
-            return Ok(());
-        }
+    /// Refuses a journal's first plan, unless the banks are known to collect from this outbox.
+    fn ensure_begun(&self, plans: &Plans<'_>) -> Result<(), Failure> {
         let outbox = self.outbox()?;
-        let seq = outbox.progress().seq;
-        // The plans that it has followed are lost.
-        if outbox.last_plan()? > 0 || is_confirmed(self.order, seq, self.journal.production_from) {
+        // If it has followed plans, they are lost.
+        if self.latest.is_some() || self.names_every_bank() || outbox.last_plan()? > 0 {
             return Ok(());
         }
-        let (journal, out) = (&self.journal.name, self.order.out.display());
+        let (journal, out, seq) = (&self.journal.name, self.order.out.display(), outbox.progress().seq);
+        if seq == 0 && plans.facts.restored_seq.is_some() {
+            let why = "the journal was restored and records no delivery, but the banks may have files";
+            return self.demand_last_files(outbox.progress(), why);
+        } else if is_confirmed(self.order, self.journal, seq, outbox.is_copy()) {
+            return Ok(());
+        }
         let why = if seq > 0 {
             format!(
-                "{journal} is a production journal that records no delivery yet, and {out} was used without such a record, as by --local. If \
-                 the banks have collected its files, give --adopt. Otherwise give --begin and a new folder"
+                "{journal} records no delivery yet, and {out} was used without such a record, as by --local. If the banks have collected \
+                 its files, give --adopt. Otherwise give --begin and a new folder"
             )
         } else {
             format!(
-                "{journal} is a production journal that records no delivery yet, and only the first outbox gets the banks' first files. If \
-                 the banks collect from {out}, give --begin. For a preview or a copy, give --local. If the banks have files already, as \
-                 after a takeover or a restore, name every bank's last one with --last-file BANK=N"
+                "{journal} records no delivery yet, and only the first outbox gets the banks' first files. If the banks collect from {out}, \
+                 give --begin. For a preview or a copy, give --local. If the banks have files already, go on with the outbox that has \
+                 written them, or name every bank's last one with --last-file BANK=N"
             )
         };
         Err(Failure::new(FailureKind::Refused, why))
@@ -144,9 +147,12 @@ impl Run<'_> {
         })?;
         let plan = Plan::of_void(before, (seq - 1, hash), &self.banks_ahead(before), behind);
         let banks = counted(plan.receivers().count() as u64, "bank", "banks");
-        self.context.host.warn(&format!(
-            "all from seq {seq} on is void for {banks}; what is booked from there on is delivered again"
-        ));
+        self.context.host.notify(
+            Notice::DeliveredAsAsked,
+            &format!(
+                "all from seq {seq} on is void for {banks}; what is booked from there on is delivered again"
+            ),
+        );
         Ok(plan)
     }
 
@@ -236,45 +242,32 @@ impl Run<'_> {
             None => self.void_of_losses(&known, None).await?,
         };
         if is_unsure && void.is_none() {
-            let trusted = if self.names_every_bank() { "--last-file says" } else { "this outbox knows" };
-            self.context.host.warn(&format!(
-                "{DOUBT}. Delivery goes on from what {trusted}; if another outbox has given a bank more files, stop, and name every bank's \
-                 true last file with --last-file"
-            ));
+            self.demand_last_files(&known, DOUBT)?;
             return Ok(Some(Plan::of_position(&known)));
         }
         Ok(void)
     }
 
-    /// Says what a new outbox does not have.
-    fn warn_of_new_outbox(&self, latest: &Recorded, plans: &Plans<'_>) {
-        let after = &latest.plan.after;
-        let others = after.banks.iter().filter(|(name, _)| !self.order.last_files.contains_key(*name));
-        let mut why = format!(
-            "{} is new, and begins after the files that another outbox has offered, which end at {}. If one of these banks has not \
-             collected them all, --last-file BANK=N writes those after N again",
-            self.order.out.display(),
-            listed(others.map(|(name, bank)| (name.as_str(), bank.files)))
-        );
-        if latest.plan.epoch != plans.facts.epoch {
-            why.push_str("; if anything was delivered with --class city before the takeover, stop, and give it for every bank");
+    /// Refuses a new outbox beside or after another one, unless the operator has said which files the banks have.
+    fn confirm_new_outbox(&self, latest: &Recorded) -> Result<(), Failure> {
+        let last_files = &self.order.last_files;
+        let unnamed = latest.plan.after.banks.iter().filter(|(name, _)| !last_files.contains_key(*name));
+        let unnamed = Vec::from_iter(unnamed.map(|(name, bank)| (name.as_str(), bank.files)));
+        let (out, ends) = (self.order.out.display(), listed(unnamed.iter().copied()));
+        if !self.order.begins && (last_files.is_empty() || !unnamed.is_empty()) {
+            let why = format!(
+                "{out} is new, and another outbox has delivered this journal so far, up to the files [{ends}]. If the banks collect from {out} \
+                 from now on, name the last file that each has collected with --last-file BANK=N, or give --begin if they have them all. For a \
+                 preview or a copy, give --local"
+            );
+            return Err(Failure::new(FailureKind::Refused, why));
         }
-        self.context.host.warn(&why);
-    }
-
-    /// Warns before a journal's first plan, if an outbox may have delivered without plans, or if a restore may have lost them all.
-    async fn warn_of_first_plan(&self, plans: &Plans<'_>) -> Result<(), Failure> {
-        let why = if plans.facts.restored_seq.is_some() {
-            "the journal was restored, and records no delivery, so all is delivered from file 1; if the banks have files already, give --last-file"
-        } else if self.head() > 0
-            && once::get(plans.client, &self.journal.name, By::Seq(self.head())).await?.recorded_at_us
-                > self.journal.created_at_us.saturating_add(NEW_JOURNAL_US)
-        {
-            "the journal records no delivery, so all is delivered from file 1; if the banks have files from another outbox, run that one with --adopt"
-        } else {
-            return Ok(());
-        };
-        self.context.host.warn(why);
+        if !unnamed.is_empty() {
+            let begun = format!(
+                "{out} is new, and begins after the files that another outbox has offered, which end at {ends}"
+            );
+            self.context.host.notify(Notice::DeliveredAsAsked, &begun);
+        }
         Ok(())
     }
 
@@ -288,18 +281,15 @@ impl Run<'_> {
             return Ok(true);
         };
         self.latest = plans.latest(self.outbox()?.last_plan()?).await?;
-        self.ensure_begun()?;
+        self.ensure_begun(plans)?;
         let (position, before) =
             (self.position(plans).await?, self.latest.as_ref().map_or(0, |latest| latest.number));
         if !matches!(position, Position::Ahead(_)) && position != Position::At(before) {
             self.outbox()?.note_others()?;
         }
         let decided = self.decide(plans, position).await?;
-        match &self.latest {
-            _ if self.names_every_bank() => {}
-            Some(latest) if position == Position::New => self.warn_of_new_outbox(latest, plans),
-            None if position == Position::At(0) => self.warn_of_first_plan(plans).await?,
-            _ => {}
+        if let Some(latest) = self.latest.as_ref().filter(|_| position == Position::New) {
+            self.confirm_new_outbox(latest)?;
         }
         if let Some(plan) = decided
             && !self.record(plan).await?
@@ -321,17 +311,26 @@ mod tests {
 
     #[test]
     fn neither_a_new_outbox_nor_a_preview_begins_a_delivery() {
-        for (outbox, seq, by_begin, by_adopt) in [
-            ("new", 0, true, false),
-            ("a preview", 10, false, true),
-            ("older than the amendment", 9, true, true),
+        // The seqs from which it is a production journal and has every rule; then whether no flag, --begin and --adopt confirm the outbox.
+        for (outbox, (production_from, all_rules_from), seq, is_copy, expected) in [
+            ("new", (1, 1), 0, false, [false, true, false]),
+            ("new, before the conversion", (0, 0), 0, false, [false, true, false]),
+            ("a preview", (10, 10), 10, false, [false, false, true]),
+            ("a preview before the conversion", (0, 0), 9, true, [false, false, true]),
+            ("of an earlier release", (0, 0), 9, false, [true; 3]),
+            ("older than the conversion", (10, 10), 9, false, [true; 3]),
+            ("older than an operator's amendment", (10, 20), 9, false, [false, true, true]),
         ] {
-            let with = |begins, adopts| is_confirmed(&Order { begins, adopts, ..Order::default() }, seq, 10);
-            assert_eq!(
-                [with(false, false), with(true, false), with(false, true)],
-                [false, by_begin, by_adopt],
-                "{outbox}"
-            );
+            let journal = v1::Journal {
+                production: production_from > 0,
+                production_from,
+                all_rules_from,
+                ..Default::default()
+            };
+            let with = |begins, adopts| {
+                is_confirmed(&Order { begins, adopts, ..Order::default() }, &journal, seq, is_copy)
+            };
+            assert_eq!([with(false, false), with(true, false), with(false, true)], expected, "{outbox}");
         }
     }
 }

@@ -26,7 +26,7 @@ pub struct Order {
     pub adopts: bool,
     /// Whether the journal's plans are neither read nor written.
     pub is_local: bool,
-    /// Whether this may be the first delivery of a production journal.
+    /// Whether the operator has said that the banks collect from this outbox, and have the files that it lacks.
     pub begins: bool,
     pub envelope: bool,
     /// How long another run on the same folder is waited for.

@@ -26,6 +26,9 @@ pub(super) trait Outbox: Send + Sync {
 
     fn note_others(&self) -> Result<(), Failure>;
 
+    /// Whether it was begun as a copy that no bank collects. Earlier releases have not noted that.
+    fn is_copy(&self) -> bool;
+
     /// Writes files aside, in place of any that are not committed. Of a bank in `skipped`, it writes only those with higher numbers. Returns
     /// the checksum of all of them.
     fn stage(&mut self, files: &Files, skipped: &LastFiles) -> Result<u32, Failure>;

@@ -130,6 +130,7 @@ impl Run<'_> {
         };
         self.last_seq = start.seq;
         self.sorter.begin((self.journal, self.accounts), &self.terms, request.from_seq);
+        self.sorter.stops_at_several_payees = !self.order.without_originals;
         let shown = self.context.host.begin(Work::Delivering(self.head()));
         shown(self.last_seq);
         let (mut gatherer, mut staging) = (Gatherer::new(self.context, request, &self.sorter), None);

@@ -6,6 +6,7 @@
 use tercet_iso20022::message::MessageType;
 use tercet_iso20022::write::forward::{self, Booked};
 use tercet_proto::canonical::Hash;
+use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::link::Relation;
@@ -49,16 +50,34 @@ const fn status_of(stage: Stage) -> Option<&'static str> {
     }
 }
 
+/// The stop at an entry whose payload may be about the customers of several banks.
+fn several_payees(seq: u64, entry: &v1::Entry, payees: &[&v1::Posting]) -> Failure {
+    let accounts = Vec::from_iter(payees.iter().map(|it| quote(&it.account))).join(", ");
+    let why = format!(
+        "delivery has stopped at seq {seq} (key {}): it pays several banks ({accounts}), so none would get its customers. If an account \
+         collects fees, mark it with `tercet account declare ACCOUNT --fees`; --without-originals goes on without the customers",
+        printable(&entry.key)
+    );
+    Failure::new(FailureKind::InPart, why)
+}
+
 /// Sorts entries into batches.
 pub(super) struct Sorter<'h> {
     declared: Declared,
     sources: Sources<'h>,
     may_lack_originals: bool,
+    /// Whether an entry stops delivery if its payload can go to no bank. A batch that is recorded already never stops there.
+    pub(super) stops_at_several_payees: bool,
 }
 
 impl<'h> Sorter<'h> {
     pub(super) fn new(sources: Sources<'h>) -> Self {
-        Self { declared: Declared::default(), sources, may_lack_originals: false }
+        Self {
+            declared: Declared::default(),
+            sources,
+            may_lack_originals: false,
+            stops_at_several_payees: false,
+        }
     }
 
     /// Prepares for the entries from `first_seq` on.
@@ -71,6 +90,7 @@ impl<'h> Sorter<'h> {
         self.declared = Declared::new(journal, accounts, terms, first_seq);
         self.sources.uses_files = terms.has_originals;
         self.may_lack_originals = terms.without_originals;
+        self.stops_at_several_payees = false;
     }
 
     pub(super) fn declared(&self) -> Declared {
@@ -236,13 +256,17 @@ impl<'h> Sorter<'h> {
             }
         };
         let is_withheld = !payload.is_empty() && payees.first().is_some_and(|payee| text(payee).is_empty());
-        let mut is_bare = details == Details::Missing || is_withheld;
+        if is_withheld && self.stops_at_several_payees && declared.only_bank(payees.iter().copied()).is_none()
+        {
+            return Err(several_payees(stored.seq, entry, &payees));
+        }
+        let mut is_row = false;
         for posting in declared.of_banks(entry, Side::Credit) {
             let booked = booked(posting);
             if let Some((kind, text)) = Some(booked).filter(|_| is_pair).and_then(message) {
                 batch.add_transaction(Form::of(kind), &booked, stored.session, &text);
             } else {
-                is_bare |= matches!(details, Details::Element(..));
+                is_row |= matches!(details, Details::Element(..));
                 batch.add_row(Form::Credits, &booked, stored.session, row(posting));
             }
         }
@@ -253,7 +277,8 @@ impl<'h> Sorter<'h> {
             }
         }
         let counts = &mut batch.counts;
-        counts.without_details += u64::from(is_bare);
+        counts.without_details += u64::from(details == Details::Missing || is_withheld);
+        counts.as_rows += u64::from(is_row);
         *match (is_credit, target) {
             (false, _) => &mut counts.without_bank,
             (true, None) => &mut counts.payments,

@@ -49,20 +49,6 @@ struct Summary<'a> {
     group: GroupStatus<'a>,
 }
 
-/// A hash of what a part asks for.
-fn id_of(part: &Part<'_>) -> String {
-    let mut asked = Sha256::default();
-    for it in part.transactions() {
-        let [from, to] = it.addressed;
-        let texts = [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id, from, to];
-        asked.update(texts.join("\0") + "\0");
-        asked.update(it.date.map_or(0, |date| date.number()).to_le_bytes());
-        asked.update(it.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
-        asked.update(it.amount.map_or([0; 3], |amount| amount.currency.code));
-    }
-    derived_id(&[part.kind.name().as_bytes(), part.id.as_bytes(), &asked.finalize()])
-}
-
 impl<'a> Summary<'a> {
     fn of(part: &'a Part<'_>, message_type: &'a str, verdicts: &[Verdict]) -> Self {
         let (mut said, mut counts, mut sender) = (Sha256::default(), Counts::default(), None);
@@ -78,7 +64,7 @@ impl<'a> Summary<'a> {
         }
         let sender = part.rules.order.sender.as_deref().or(sender).filter(|sender| !sender.is_empty());
         Self {
-            id: id_of(part),
+            id: part.hash(),
             verdicts: hex(&said.finalize()),
             sender,
             is_member: part.message().zip(sender).is_some_and(|(it, bank)| it.names_as_member(bank)),
@@ -131,7 +117,7 @@ impl<'h> Answers<'h> {
                 Some(_) => (XML_ANSWER, "<StsId>", "<Cd>AM05<"),
                 None => (CSV_ANSWER, "\n", ",RJCT,AM05,"),
             };
-            let text = std::fs::read_to_string(self.path(part.file, &id_of(part), end)).unwrap_or_default();
+            let text = std::fs::read_to_string(self.path(part.file, &part.hash(), end)).unwrap_or_default();
             let place =
                 |said: &str| said.split(['<', ',']).next()?.parse().ok().filter(|_| said.contains(code));
             let mut reasons = text.split("<AddtlInf>").skip(1).filter_map(|rest| rest.split('<').next());

@@ -2,16 +2,17 @@
 //!
 //! Invariant: all reads are linearizable, so what an earlier import has been told is in them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::{ClientError, Found};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::get_entry_request::By;
 
@@ -19,6 +20,7 @@ use super::Order;
 use super::answers::Answers;
 use super::calendar::{Calendar, date_text};
 use super::keys::{Key, LAST_ATTEMPT};
+use super::missing::Present;
 use crate::context::{Context, Host, Journals};
 use crate::failure::Failure;
 use crate::house::{DEFAULT_HOUSE, settlement_participants};
@@ -37,8 +39,7 @@ pub(super) struct Books<'a> {
     pub(super) client: &'a dyn Journals,
     pub(super) host: &'a dyn Host,
     pub(super) journal: String,
-    /// None: it does not exist.
-    pub(super) found: Option<v1::Journal>,
+    pub(super) settings: v1::Journal,
     pub(super) calendar: Calendar,
     pub(super) head_seq: u64,
     pub(super) answers: Option<Answers<'a>>,
@@ -46,61 +47,68 @@ pub(super) struct Books<'a> {
     pub(super) banks: Arc<Banks>,
     /// The clearing house's name.
     pub(super) system: String,
-    pub(super) has_settlement_account: bool,
-    /// In a production journal: the accounts to which only a clearing operator may book a payment or a return.
+    has_settlement_account: bool,
+    /// By account.
+    roles: HashMap<String, Role>,
+    /// The accounts to which only a clearing operator may book a payment or a return.
     pub(super) reserved: BTreeSet<String>,
 }
 
 impl<'a> Books<'a> {
-    /// Reads a journal and its accounts. Only with `--init` may it be missing.
-    pub(super) async fn open(context: Context<'a>, journal: &str, order: &Order) -> Result<Self, Failure> {
-        let Context { journals: client, host } = context;
-        let found = match client.get_journal(journal).await {
-            Err(error) if is_refused_as(&error, Reason::JournalNotFound) && order.init => None,
-            Err(error) if is_refused_as(&error, Reason::JournalNotFound) => {
-                let failure = Failure::from(error);
-                return Err(Failure {
-                    message: failure.message + "; --init creates this journal",
-                    ..failure
-                });
-            }
-            found => Some(found?),
-        };
-        let accounts = if found.is_some() { client.accounts(journal).await? } else { Vec::new() };
+    /// Reads a journal's accounts and dates. One that lacks a rule is refused: a payment that it has rejected could still be booked.
+    pub(super) async fn open(
+        context: Context<'a>,
+        settings: v1::Journal,
+        order: &Order,
+    ) -> Result<Self, Failure> {
+        let (Context { journals: client, host }, journal) = (context, settings.name.clone());
+        if settings.all_rules_from == 0 {
+            let why = "import waits until the raise to level 6 has given this journal every rule. Nothing is booked or answered: import the \
+                       same files then";
+            let refusal = Refusal::new(Reason::LevelRefused, "", why).because(Cause::NotConverted);
+            return Err(Failure::refused(refusal.with("journal", journal)));
+        }
+        let accounts = client.accounts(&journal).await?;
         let declared = settlement_participants(&accounts);
         let system = system_name(order.system.clone(), &declared).map_err(Failure::refused)?;
-        let calendar = match &found {
-            Some(found) => Calendar::read(client, found).await?,
-            None => Calendar::default(),
-        };
+        let rules = accounts.iter().flat_map(|account| &account.rule);
         Ok(Self {
             answers: None,
-            reserved: if found.as_ref().is_some_and(|it| it.production) {
-                reserved_accounts(&accounts)
-            } else {
-                BTreeSet::new()
-            },
+            reserved: reserved_accounts(&settings, &accounts),
+            roles: rules.map(|rule| (rule.account.clone(), rule.role())).collect(),
             has_settlement_account: !declared.is_empty(),
-            calendar,
-            head_seq: found.as_ref().and_then(|found| found.head.as_ref()).map_or(0, |head| head.seq),
-            currencies: found.as_ref().map(currencies_of).unwrap_or_default(),
+            calendar: Calendar::read(client, &settings).await?,
+            head_seq: settings.head.as_ref().map_or(0, |head| head.seq),
+            currencies: currencies_of(&settings),
             banks: Arc::new(Banks::new(&accounts, &system)),
             system,
             client,
             host,
-            journal: journal.to_owned(),
-            found,
+            journal,
+            settings,
         })
     }
 
-    /// The journal, if it is a production journal.
-    pub(super) fn production(&self) -> Option<&v1::Journal> {
-        self.found.as_ref().filter(|journal| journal.production)
+    /// Passes on what the journal has.
+    pub(super) fn with_present<T>(&self, take: impl FnOnce(&Present<'_>) -> T) -> T {
+        take(&Present {
+            journal: &self.journal,
+            system: &self.system,
+            has_settlement_account: self.has_settlement_account,
+            currencies: &self.currencies,
+            banks: &self.banks,
+            has_account: &|name| self.roles.contains_key(name),
+        })
+    }
+
+    /// Whether an entry posts to a CUSTOMER account, or to one that was declared since the import began and so may be one.
+    pub(super) fn may_move_wallet(&self, entry: &v1::Entry) -> bool {
+        entry.postings.iter().any(|it| self.roles.get(&it.account).is_none_or(|role| *role == Role::Customer))
     }
 
     /// Whether the journal records the rejections of transactions with this date. Those of a closed date cannot be booked anyway.
     pub(super) fn records_rejections(&self, date: BusinessDate) -> bool {
-        self.calendar.today.is_some() && !self.calendar.is_closed(date)
+        !self.calendar.is_closed(date)
     }
 
     /// The entry that has a key.
@@ -189,14 +197,10 @@ impl<'a> Books<'a> {
     }
 }
 
-fn reserved_accounts(accounts: &[v1::Account]) -> BTreeSet<String> {
+fn reserved_accounts(journal: &v1::Journal, accounts: &[v1::Account]) -> BTreeSet<String> {
     let reservations = Reservations::new(accounts);
-    accounts
-        .iter()
-        .filter_map(|account| account.rule.as_ref())
-        .filter(|rule| matches!(reservations.in_production(rule), Reserved::ByDefault | Reserved::Explicitly))
-        .map(|rule| rule.account.clone())
-        .collect()
+    let reserved = accounts.iter().filter(|account| reservations.reserved(journal, account) != Reserved::No);
+    reserved.filter_map(|account| Some(account.rule.as_ref()?.account.clone())).collect()
 }
 
 /// Runs look-ups side by side, and returns their results in order.

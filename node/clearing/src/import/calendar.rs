@@ -16,7 +16,6 @@ use crate::once::is_refused_as;
 /// A journal's last two business dates.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Calendar {
-    /// None: the journal does not exist.
     pub(super) today: Option<BusinessDate>,
     /// None: it has no sessions, or no cut-off yet.
     pub(super) previous: Option<BusinessDate>,
@@ -69,7 +68,7 @@ impl Calendar {
 
     /// From here on, every closed day whose next business day is today is rolled, whatever the journal's rule is.
     pub(super) fn roll_closed_days(&mut self) -> Result<(), Failure> {
-        if self.today.is_some() && self.first_seqs.is_none() {
+        if self.first_seqs.is_none() {
             let why = "only a journal with sessions knows its business days";
             return Err(Failure::refused(Refusal::new(Reason::SessionsUnused, "--roll-late", why)));
         }

@@ -90,8 +90,10 @@ causes! {
     // Earlier transactions.
     KeyTaken: Lasting, "AM05", "a transaction with this reference was received before";
     KeysUsedUp: Lasting, "AM05", "this reference was rejected nine times; a new one is needed";
+    MayRepeat: Pending, "NARR", "it looks like a transaction that is booked, and waits until the clearing house knows that it is another one",
+        doubt: "ask its bank whether both are meant";
     ChangedRow: Pending, "NARR",
-        "a payment with this id, banks and amount is booked and stands, but the row has changed; do not send it again unless it is another payment";
+        "a payment with this id, banks and amount is booked and stands, but its text has changed; do not send it again unless it is another payment";
     ChangedMessage: Lasting, "AM05",
         "another message with this MsgId was received, and payments lack TxId and UETR: send only what is not booked, under a new MsgId";
     Twin: Recorded, "AM05", BOOKED;
@@ -109,6 +111,7 @@ causes! {
     SeveralPayments: Pending, "NARR", "several booked payments have the references of this return";
     NotPaid: Recorded, "AGNT", "the returning bank did not receive the payment";
     NotReturnable: Pending, "NARR", "the payment is not from bank to bank in one currency: its program has to return it";
+    OfWallet: Pending, "NARR", "the payment has moved a customer's account in the journal: its program has to return it";
     PayerUnknown: Pending, "NARR", "the payment's entry does not tell which of its payers has paid this bank: its program has to return it";
     NotDivisible: Pending, "NARR", "the payment was posted in parts: return each with its own RtrId, and its seq as OrgnlClrSysRef";
     WrongMessageId: Pending, "NARR", "the payment with these references came in another message than OrgnlMsgId";

@@ -1,20 +1,24 @@
 //! Finds out what the files hold.
 //!
-//! Invariant: each file is judged alone, without a journal, but for the warning that a payment looks like an earlier one; nothing is sent
+//! Invariant: each file is judged alone, without a journal, unless a payment looks like an earlier one; nothing is sent
 //! or written.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
 use tercet_iso20022::message::MessageType;
+use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::money::format_amount;
 
+use super::causes::Cause;
+use super::doubts;
 use super::files::InputFile;
-use super::input::{Instruction, Part, Reader};
-use super::repetitions::{self, Fingerprint};
+use super::input::{Instruction, Part, Rules};
+use super::repetitions::{self, Fingerprint, Shared};
 use super::report::{Described, FAULTS_SHOWN, Finding, Listener};
 use super::verdict::reason;
+use crate::Notice;
 use crate::failure::Failure;
 use crate::text::counted;
 
@@ -59,15 +63,15 @@ struct Check<'a> {
     seen: HashMap<u64, (Fingerprint, &'a InputFile, u32)>,
 }
 
-pub(super) fn check<'f>(
-    files: &'f [InputFile],
-    reader: &mut Reader<'f>,
+pub(super) fn check(
+    files: &[InputFile],
+    rules: &Rules,
     listener: &mut dyn Listener,
 ) -> Result<(Vec<CheckedPart>, Refusals), Failure> {
     let (parts, refused, seen) = Default::default();
     let mut check = Check { listener, parts, refused, seen };
     for file in files {
-        reader.read(file).iter().try_for_each(|part| check.part(part))?;
+        rules.read(file).iter().try_for_each(|part| check.part(part))?;
         check.listener.advance(file.bytes)?;
     }
     Ok((check.parts, check.refused))
@@ -75,11 +79,16 @@ pub(super) fn check<'f>(
 
 impl<'a> Check<'a> {
     fn part(&mut self, part: &Part<'a>) -> Result<(), Failure> {
-        part.warnings().iter().for_each(|warning| self.listener.warn_of(part, warning));
-        if let Some(reason) = part.refusal().or(part.fault().filter(|_| part.len() == 0)) {
+        self.listener.notify_all_of(part);
+        let is_open =
+            |it: &&crate::overrides::Finding| !doubts::is_overridden(&part.rules.order, part.file, it.doubt);
+        let open = Vec::from_iter(part.doubts.iter().filter(is_open));
+        let doubted =
+            (!open.is_empty()).then(|| StatusReason { code: "NARR", sentence: doubts::obstacle(&open) });
+        if let Some(reason) = part.refusal().or(part.fault().filter(|_| part.len() == 0)).or(doubted) {
             self.refused.files += 1;
             let (refusal, why) = (reason.code, reason.sentence.as_str());
-            self.listener.warn_of(part, &format!("refused ({refusal}): {why}"));
+            self.listener.notify_of(Notice::NotBooked, part, &format!("refused ({refusal}): {why}"));
             self.row(part, None, String::new());
             let described = Described::whole(part);
             return self.listener.finding(&Finding::Checked { described, refusal, why });
@@ -87,17 +96,21 @@ impl<'a> Check<'a> {
         let before = self.refused.transactions;
         let mut sums: BTreeMap<CurrencySpec, i128> = BTreeMap::new();
         for it in part.transactions() {
-            let (refusal, why) = reason(&it, it.objection).unwrap_or_default();
+            let repeated =
+                reason(&it, it.objection).is_none().then(|| self.repeated(part.file, &it)).flatten();
+            let is_held = repeated.as_ref().is_some_and(|(shared, _)| shared.holds_back());
+            let (refusal, why) =
+                reason(&it, it.objection.or(is_held.then_some(Cause::MayRepeat))).unwrap_or_default();
             if !refusal.is_empty() {
                 self.refused.transactions += 1;
                 if self.refused.transactions <= FAULTS_SHOWN {
-                    self.listener.warn_at(&it, &format!("{refusal}: {why}"));
+                    self.listener.notify_at(Notice::NotBooked, &it, &format!("{refusal}: {why}"));
                 }
             } else if let Some(amount) = it.amount {
                 *sums.entry(amount.currency).or_default() += i128::from(amount.minor_units);
             }
-            let repeated = if refusal.is_empty() { self.repeated(part.file, &it) } else { None };
-            repeated.iter().for_each(|warning| self.listener.warn_at(&it, warning));
+            let repeated = repeated.map(|(_, why)| why);
+            repeated.iter().for_each(|why| self.listener.notify_at(Notice::NotCheckable, &it, why));
             if self.listener.wants_findings() {
                 let mut described = Described::of(&it);
                 described.warnings.extend(repeated);
@@ -119,9 +132,9 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// The warning that a payment looks like an earlier one of these files.
-    fn repeated(&mut self, file: &'a InputFile, it: &Instruction<'_>) -> Option<String> {
-        if !matches!(it.part.kind, MessageType::Pacs008 | MessageType::Pacs009) {
+    /// What a payment shares with an earlier one of these files, also in words.
+    fn repeated(&mut self, file: &'a InputFile, it: &Instruction<'_>) -> Option<(Shared, String)> {
+        if !matches!(it.part.kind, MessageType::Pacs008 | MessageType::Pacs009) || it.is_confirmed() {
             return None;
         }
         let mut warning = None;
@@ -129,7 +142,10 @@ impl<'a> Check<'a> {
             let (first, file, line) = *self.seen.entry(print.same).or_insert((print, file, it.line));
             if print.repeats(first) && warning.is_none() {
                 let shared = print.shared.words();
-                warning = Some(format!("it may repeat {}:{line}, which has {shared}", file.shown()));
+                warning = Some((
+                    print.shared,
+                    format!("it may repeat {}:{line}, which has {shared}", file.shown()),
+                ));
             }
         }
         warning

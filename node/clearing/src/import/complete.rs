@@ -17,10 +17,9 @@ pub(super) fn stamp(path: &Path) -> Option<Stamp> {
     Some((found.len(), (found.ctime(), found.ctime_nsec())))
 }
 
-/// Whether a file is a marker. One with content is a marker only while markers are demanded, and its file is there.
-pub(super) fn is_marker(path: &Path, bytes: u64, are_demanded: bool) -> bool {
-    path.to_string_lossy().ends_with(MARKER)
-        && (bytes == 0 || are_demanded && path.with_extension("").is_file())
+/// Whether a file is a marker. One with content is a marker only if its file is there.
+pub(super) fn is_marker(path: &Path, bytes: u64) -> bool {
+    path.to_string_lossy().ends_with(MARKER) && (bytes == 0 || path.with_extension("").is_file())
 }
 
 /// Whether a file was written after its marker was. Unlike the stamps, this outlasts a `chmod` or a `cp -p` of both.
@@ -32,12 +31,12 @@ fn is_newer(path: &Path, marker: &Path) -> bool {
 }
 
 /// Checks the marker of a file that has been read since it had the stamp `before`. The error says what is missing.
-pub(super) fn check_marker(path: &Path, before: Option<Stamp>, is_production: bool) -> Result<(), String> {
+pub(super) fn check_marker(path: &Path, before: Option<Stamp>) -> Result<(), String> {
     let mut marker = path.as_os_str().to_owned();
     marker.push(MARKER);
     let marker = PathBuf::from(marker);
     let name = crate::text::printable(&marker.file_name().unwrap_or_default().to_string_lossy());
-    let is_outdated = is_production && is_newer(path, &marker);
+    let is_outdated = is_newer(path, &marker);
     match (stamp(&marker), stamp(path)) {
         (None, _) => Err(format!("it may still be being written, because there is no {name}")),
         (Some((_, marked)), now @ Some((_, changed)))
@@ -67,17 +66,17 @@ mod tests {
             stamp(file)
         };
         let first = write_after(&path, &marker);
-        assert!(check_marker(&path, first, true).is_err());
+        assert!(check_marker(&path, first).is_err());
         write_after(&marker, &path);
-        assert!(check_marker(&path, first, true).is_ok());
+        assert!(check_marker(&path, first).is_ok());
         let second = write_after(&path, &marker);
-        assert!(check_marker(&path, second, true).is_err());
+        assert!(check_marker(&path, second).is_err());
         write_after(&marker, &path);
-        assert!(check_marker(&path, first, true).is_err() && check_marker(&path, second, true).is_ok());
+        assert!(check_marker(&path, first).is_err() && check_marker(&path, second).is_ok());
     }
 
     #[test]
-    fn a_production_journal_takes_no_old_marker_that_was_only_copied_or_given_other_rights() {
+    fn an_old_marker_that_was_only_copied_or_given_other_rights_does_not_count() {
         let folder = tempfile::tempdir().unwrap();
         let (path, marker) = (folder.path().join("a.csv"), folder.path().join("a.csv.done"));
         let now = folder.path().metadata().unwrap().modified().unwrap();
@@ -87,8 +86,7 @@ mod tests {
         {
             fs::File::create(&path).unwrap().set_modified(written).unwrap();
             fs::File::create(&marker).unwrap().set_modified(marked).unwrap();
-            assert_eq!(check_marker(&path, stamp(&path), true).is_ok(), expected, "{written:?} {marked:?}");
-            assert!(check_marker(&path, stamp(&path), false).is_ok());
+            assert_eq!(check_marker(&path, stamp(&path)).is_ok(), expected, "{written:?} {marked:?}");
         }
     }
 }

@@ -10,7 +10,7 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 
 use super::columns::{Columns, Subject, as_number, cells, is_status_word, may_hide_harmless_change, subject};
-use super::payload::Kept;
+use super::payload::{Kept, digest_of_row};
 use crate::participants::bank_name;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,15 +18,32 @@ pub(super) enum Details {
     Same,
     /// The journal has kept too little.
     Unknown,
-    /// A row has changed, and that may or may not concern its customers.
+    /// Its text has changed, and that may or may not concern its customers.
     Changed,
     Different,
 }
 
 /// `text` is the element of a message's transaction, or the other columns of a row. Only a row has `columns`.
 pub(super) fn compare(text: &str, columns: Option<&Columns>, entry: &v1::Entry) -> Details {
+    compare_kept(text, columns, entry, Kept::of_entry(entry))
+}
+
+/// The same where the answer decides whether a transaction counts as booked: a text that lacks the entry's hash never passes.
+pub(super) fn compare_own(text: &str, columns: Option<&Columns>, entry: &v1::Entry) -> Details {
+    let digest = digest_of_row(entry).map(|hash| Kept::Withheld { kind: None, hash: Some(hash) });
+    let kept = digest.unwrap_or_else(|| Kept::of_entry(entry));
+    match (compare_kept(text, columns, entry, kept), kept) {
+        // A restored row has the hash.
+        (Details::Unknown, Kept::Withheld { hash: Some(_), .. }) if columns.is_none() || text.is_empty() => {
+            Details::Changed
+        }
+        (details, _) => details,
+    }
+}
+
+fn compare_kept(text: &str, columns: Option<&Columns>, entry: &v1::Entry, kept: Kept<'_>) -> Details {
     let is_row = entry.references.as_ref().is_none_or(|ids| ids.message_id.is_empty());
-    match Kept::of_entry(entry) {
+    match kept {
         Kept::Element(kept) | Kept::Columns(kept) if kept == text => Details::Same,
         Kept::Nothing if text.is_empty() => Details::Same,
         Kept::Withheld { hash: Some(hash), .. } if hash == sha256(text.as_bytes()) => Details::Same,

@@ -19,6 +19,8 @@ use super::input::{Instruction, Part};
 use super::keys::{Key, Mark, is_given};
 use super::paid::{Division, Paid};
 use super::payload::{self, asked_date};
+use super::repetitions::{self, Fingerprints};
+use super::slots::Remark;
 use crate::participants::{Banks, bank_name};
 
 /// A request ends with the entry whose payload reaches this sum.
@@ -112,9 +114,11 @@ pub(super) struct Draft<'a> {
     pub(super) claim: Option<u64>,
     /// Why it must not be sent. If the journal has it all the same, it is known.
     pub(super) bar: Option<Cause>,
-    /// The seq of a program's entry that may be the same transaction.
-    pub(super) similar: Option<u64>,
-    /// In a journal with unique references: the entries whose references it may use again.
+    /// Those by which a payment that looks like it holds it back.
+    pub(super) prints: Fingerprints,
+    /// The entry that may be the same transaction.
+    pub(super) similar: Option<Remark>,
+    /// The entries whose references it may use again.
     pub(super) repeats: Vec<u64>,
     /// Empty for a payment.
     pub(super) division: Division,
@@ -151,7 +155,10 @@ impl<'a> Draft<'a> {
     fn new(it: &'a Instruction<'a>, date: BusinessDate, key: Key, entry: v1::Entry) -> Self {
         let (marks, entry) = (marks(&entry, &it.part.rules.banks), v1::Entry { key: key.text(1), ..entry });
         let (former_key, claim, similar, repeats, division, further) = Default::default();
+        let prints = repetitions::of_entry(&entry, &it.part.rules.banks)
+            .map(|print| print.filter(|it| it.shared.holds_back()));
         Self {
+            prints,
             it,
             date,
             entry,
@@ -219,6 +226,8 @@ impl<'a> Draft<'a> {
         }
         let most = MAX_SHARES.min(PAYLOAD_BYTES / first.payload.len().max(1));
         let bar = objection.or(paid.disagreement(back));
+        let bar =
+            bar.or(division.shares.iter().any(|(paid, _)| paid.moves_wallet).then_some(Cause::OfWallet));
         let bar = bar.or(paid.is_payer_unknown.then_some(Cause::PayerUnknown));
         let bar = bar.or((division.shares.len() > most).then_some(Cause::NotDivisible));
         let draft =
@@ -227,7 +236,14 @@ impl<'a> Draft<'a> {
         let amount = terms.amount.minor_units.to_string();
         let unnamed = |first: &Paid| Mark::of(&[&["unnamed return", &amount], &first.whole()[..]].concat());
         let marks = [draft.marks[0], division.unnamed.as_ref().map(unnamed)];
-        Ok(Self { bar, marks, further: shares.collect(), similar: division.similar, division, ..draft })
+        Ok(Self {
+            bar,
+            marks,
+            further: shares.collect(),
+            similar: division.similar.map(Remark::Similar),
+            division,
+            ..draft
+        })
     }
 
     /// What is appended for it, all or nothing.
@@ -242,6 +258,11 @@ impl<'a> Draft<'a> {
     /// Compares its customers with those of an entry.
     pub(super) fn details(&self, entry: &v1::Entry) -> Details {
         details::compare(self.it.xml, self.it.part.columns(), entry)
+    }
+
+    /// The same for the entry that has its own key.
+    pub(super) fn own_details(&self, entry: &v1::Entry) -> Details {
+        details::compare_own(self.it.xml, self.it.part.columns(), entry)
     }
 
     pub(super) fn marks(&self) -> impl Iterator<Item = Mark> + Clone + use<> {

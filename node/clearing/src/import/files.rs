@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::Order;
 use super::complete::is_marker;
+use crate::Notice;
 use crate::context::Host;
 use crate::failure::Failure;
 use crate::text::printable;
@@ -68,7 +69,10 @@ pub(super) fn list(host: &dyn Host, order: &Order) -> Result<Vec<InputFile>, Fai
                 return Err(fail(error));
             }
             _ => {
-                host.warn(&format!("{} is no file or folder, and is skipped", shown(&path)));
+                host.notify(
+                    Notice::PassedOver,
+                    &format!("{} is no file or folder, and is skipped", shown(&path)),
+                );
                 continue;
             }
         };
@@ -77,7 +81,7 @@ pub(super) fn list(host: &dyn Host, order: &Order) -> Result<Vec<InputFile>, Fai
             continue;
         }
         if metadata.is_file() {
-            if !is_marker(&path, metadata.len(), order.only_complete) {
+            if !is_marker(&path, metadata.len()) {
                 files.push(InputFile { path, bytes: metadata.len(), ..InputFile::default() });
             }
             continue;
@@ -95,7 +99,10 @@ pub(super) fn list(host: &dyn Host, order: &Order) -> Result<Vec<InputFile>, Fai
         // It may have got its final name by now.
         let (Ok(metadata), Ok(real)) = (fs::metadata(&path), path.canonicalize()) else { continue };
         if Some(&real) != answers.as_ref() && seen.insert(real) && metadata.len() > 0 {
-            host.warn(&format!("{} is passed over: its name is hidden or temporary", shown(&path)));
+            host.notify(
+                Notice::PassedOver,
+                &format!("{} is passed over: its name is hidden or temporary", shown(&path)),
+            );
             let file = InputFile { path, bytes: metadata.len(), is_passed_over: true, confirmed: Vec::new() };
             files.extend(metadata.is_file().then_some(file));
         }

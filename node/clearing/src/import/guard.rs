@@ -20,10 +20,11 @@ use super::history::History;
 use super::input::Instruction;
 use super::keys::Key;
 use super::legacy::Legacy;
-use super::repetitions::{self, Fingerprints, Shared};
+use super::repetitions::{self, Shared};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot, drafts};
 use super::twins::{Finding, Kinship, by_holder, judge};
 use super::{claims, held, rejections, versions};
+use crate::Notice;
 use crate::failure::Failure;
 use crate::holds::{booked_as, fate_of};
 use crate::once::{append, append_named, is_refused_as};
@@ -36,7 +37,7 @@ const CLAIM_POLL: Duration = Duration::from_millis(50);
 const ALWAYS_ASKED: usize = 4_000;
 
 /// So many earlier entries are compared with a payment that looks repeated.
-const LOOKALIKES: usize = 4;
+const LOOKALIKES: usize = 16;
 
 /// Stands between the drafts of an import and its journal.
 pub(super) struct Guard<'b> {
@@ -130,7 +131,7 @@ impl<'b> Guard<'b> {
                     draft.set_attempt(attempt);
                     let newest =
                         |wanted| kin.iter().filter(|(it, _)| *it == wanted).map(|(_, seq)| *seq).max();
-                    draft.similar = newest(Kinship::Similar).or(draft.similar);
+                    draft.similar = newest(Kinship::Similar).map(Remark::Similar).or(draft.similar);
                     self.legacy.earlier_rejection(draft.it, |wanted| newest(wanted).is_some()).await?
                 }
             };
@@ -145,8 +146,15 @@ impl<'b> Guard<'b> {
                 cause => draft.bar = cause.or(draft.bar),
             }
         }
+        self.find_lookalikes(slots).await?;
         for draft in slots.iter_mut().filter_map(Slot::draft_mut) {
-            draft.bar = draft.bar.or_else(|| self.history.rejections.find(draft.it));
+            let waits = draft.similar.is_some()
+                && !draft.it.is_confirmed()
+                && !self.books.calendar.is_closed(draft.date);
+            draft.bar = draft
+                .bar
+                .or_else(|| self.history.rejections.find(draft.it))
+                .or(waits.then_some(Cause::MayRepeat));
         }
         Ok(())
     }
@@ -163,7 +171,7 @@ impl<'b> Guard<'b> {
         let Some(today) = self.date.filter(|_| self.has_claimed) else { return };
         if let Err(error) = self.history.summarise_claims(today).await {
             let warning = format!("the import is complete, but the next one may take longer: {error}");
-            self.books.host.warn(&warning);
+            self.books.host.notify(Notice::NotSummarised, &warning);
         }
     }
 
@@ -180,8 +188,12 @@ impl<'b> Guard<'b> {
             self.look_up(slots).await?;
         }
         for slot in slots {
-            if let Some(Draft { it, bar: Some(cause), .. }) = slot.draft() {
-                *slot = Slot::Decided(self.history.rejections.final_cause(it, *cause).into());
+            if let Some(Draft { it, bar: Some(cause), similar, .. }) = slot.draft() {
+                let cause = self.history.rejections.final_cause(it, *cause);
+                *slot = Slot::Decided(Outcome {
+                    remark: similar.filter(|_| cause == Cause::MayRepeat),
+                    ..cause.into()
+                });
             }
         }
         Ok(has_recorded)
@@ -294,7 +306,7 @@ impl<'b> Guard<'b> {
         Ok(Some(seq))
     }
 
-    /// Appends a note on the journal's date, also after a cut-off. Returns it with its seq. None: there is no journal.
+    /// Appends a note on the journal's date, also after a cut-off. Returns it with its seq. None: the journal has no date.
     async fn append_note(
         &mut self,
         note: impl Fn(BusinessDate) -> v1::Entry,
@@ -323,34 +335,31 @@ impl<'b> Guard<'b> {
         Ok(())
     }
 
-    /// Remarks on the booked payments that look like an earlier one. `prints` has those of each slot.
-    pub(super) async fn remark_repetitions(
-        &self,
-        slots: &mut [Slot<'_>],
-        prints: &[Fingerprints],
-    ) -> Result<(), ClientError> {
+    /// Finds the imported payments that drafts look like.
+    async fn find_lookalikes(&self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
         let mut suspects = Vec::new();
-        for (slot, prints) in slots.iter_mut().zip(prints) {
-            let Some(Outcome { verdict, remark, .. }) = slot.outcome() else { continue };
-            let (Some(own), None | Some(Remark::Uncompared)) = (verdict.booking(), *remark) else { continue };
-            let earlier = |mark| self.history.seqs(mark).filter(|seq| *seq < own.seq).take(LOOKALIKES);
-            let seqs: Vec<u64> = prints.iter().flatten().flat_map(|print| earlier(print.mark())).collect();
-            suspects.extend((!seqs.is_empty()).then_some((remark, prints, seqs)));
+        for draft in slots.iter_mut().filter_map(Slot::draft_mut) {
+            if draft.bar.is_none() && draft.similar.is_none() && !draft.it.is_confirmed() {
+                let earlier = |mark| self.history.seqs(mark).take(LOOKALIKES);
+                let seqs: Vec<u64> =
+                    draft.prints.iter().flatten().flat_map(|print| earlier(print.mark())).collect();
+                suspects.extend((!seqs.is_empty()).then_some((draft, seqs)));
+            }
         }
-        let wanted = suspects.iter().flat_map(|(.., seqs)| seqs.iter().copied()).collect();
+        let wanted = suspects.iter().flat_map(|(_, seqs)| seqs.iter().copied()).collect();
         let mut booked = HashMap::new();
         let take = |stored: v1::StoredEntry| {
             let entry = stored.entry.as_ref().filter(|_| stored.refused.is_none());
             booked.extend(entry.map(|entry| (stored.seq, repetitions::of_entry(entry, &self.books.banks))));
         };
         self.history.each(&wanted, take).await?;
-        for (remark, prints, seqs) in suspects {
+        for (draft, seqs) in suspects {
             let shared = |seq: &u64| -> Option<Shared> {
                 let mut pairs =
-                    prints.iter().zip(booked.get(seq)?).filter_map(|(ours, theirs)| ours.zip(*theirs));
+                    draft.prints.iter().zip(booked.get(seq)?).filter_map(|(ours, theirs)| ours.zip(*theirs));
                 pairs.find(|(ours, theirs)| ours.repeats(*theirs)).map(|(ours, _)| ours.shared)
             };
-            *remark = seqs.iter().find_map(|seq| Some(Remark::Repeats(*seq, shared(seq)?))).or(*remark);
+            draft.similar = seqs.iter().find_map(|seq| Some(Remark::Repeats(*seq, shared(seq)?)));
         }
         Ok(())
     }

@@ -60,9 +60,11 @@ pub(super) async fn payments(
         let hold = linked_key(&stored).and_then(|key| holds.get(key));
         hold.into_iter().for_each(|hold| fill(&mut stored, hold));
         let references = stored.entry.as_ref().and_then(|entry| entry.references.clone());
+        let moves_wallet = stored.entry.as_ref().is_some_and(|entry| books.may_move_wallet(entry));
         let mut legs = Paid::legs(stored, &books.banks);
         for paid in &mut legs {
-            let Some(hold) = hold else { break };
+            paid.moves_wallet = moves_wallet;
+            let Some(hold) = hold else { continue };
             let reserved = total(hold, Side::Credit, paid);
             let instruction_id = hold.references.clone().unwrap_or_default().instruction_id;
             paid.held = Some(Held {

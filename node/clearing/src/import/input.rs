@@ -11,8 +11,9 @@ use tercet_iso20022::message::{
 };
 use tercet_iso20022::read::{self, FileError, Form};
 use tercet_iso20022::table::{self, Payment, Payments, Warning};
+use tercet_iso20022::write::derived_id;
 use tercet_iso20022::write::pacs002::StatusReason;
-use tercet_proto::canonical::{BusinessDate, CurrencySpec, sha256};
+use tercet_proto::canonical::{BusinessDate, CurrencySpec, Sha256, sha256};
 use tercet_proto::text::quote;
 
 use super::causes::Cause;
@@ -20,9 +21,10 @@ use super::columns::Columns;
 use super::complete;
 use super::files::InputFile;
 use super::paid::Division;
-use super::{Order, production, route};
-use crate::context::Host;
-use crate::overrides::Finding;
+use super::payload::Payload;
+use super::{Order, doubts, route};
+use crate::Notice;
+use crate::overrides::{Doubt, Finding};
 use crate::participants::Banks;
 use crate::text::hex;
 
@@ -36,8 +38,10 @@ pub(super) struct Part<'f> {
     /// `MsgId`. A table has none.
     pub(super) id: String,
     pub(super) content: Content,
-    /// What has to be waived before a production journal takes its table.
+    /// What has to be waived before it is booked.
     pub(super) doubts: Vec<Finding>,
+    /// What is odd about its table, and harmless.
+    oddities: Vec<(Notice, String)>,
     /// The payments of a group return, once they have been looked for.
     pub(super) group: Option<Group>,
     /// What its answer from before this import says, once that was needed.
@@ -74,14 +78,11 @@ pub(super) struct Rules {
     pub(super) currencies: Vec<CurrencySpec>,
     /// Whether there is no journal, so that aliases and delegates are unknown.
     pub(super) is_check: bool,
-    pub(super) is_production: bool,
+    /// Whether the files may still be arriving.
+    pub(super) needs_markers: bool,
 }
 
 impl Rules {
-    fn needs_markers(&self) -> bool {
-        self.order.only_complete || self.is_production
-    }
-
     /// Whether `--sender` rules out that a bank is debited.
     pub(super) fn forbids(&self, bank: &str) -> bool {
         !self.is_check && self.order.sender.as_ref().is_some_and(|sender| !self.banks.may_send(sender, bank))
@@ -162,106 +163,79 @@ impl From<FileError> for Content {
     }
 }
 
-/// Reads files with the user's flags and the journal's currencies.
-pub(super) struct Reader<'f> {
-    host: &'f dyn Host,
-    rules: Rules,
-    /// The parts of the file that is likely to be asked for next.
-    kept: Vec<Part<'f>>,
-    /// The tables whose warnings are printed.
-    warned: HashSet<&'f std::path::Path>,
-}
-
-impl<'f> Reader<'f> {
-    pub(super) fn new(host: &'f dyn Host, rules: Rules) -> Self {
-        Self { host, rules, kept: Vec::new(), warned: Default::default() }
-    }
-
-    pub(super) fn for_production(mut self, is_production: bool) -> Self {
-        self.rules.is_production = is_production;
-        self
-    }
-
-    /// Follows a journal: its banks, and its currencies if ISO 4217 gives them no minor unit.
-    pub(super) fn follow(&mut self, banks: &Arc<Banks>, currencies: &[CurrencySpec]) {
-        (self.rules.banks, self.rules.currencies) = (Arc::clone(banks), currencies.to_vec());
-        self.kept.iter_mut().for_each(|part| part.rules = self.rules.clone());
-    }
-
-    /// Takes a file's parts back, so that it is not read again if it is the next one.
-    pub(super) fn keep(&mut self, parts: Vec<Part<'f>>) {
-        self.kept = parts;
-    }
-
+/// Reading files.
+impl Rules {
     /// The parts of a file. One that is passed over has a part only if it is complete, and asks for something.
-    pub(super) fn read(&mut self, file: &'f InputFile) -> Vec<Part<'f>> {
-        if self.kept.first().is_some_and(|part| part.file.path == file.path && !part.is_unread()) {
-            return std::mem::take(&mut self.kept);
-        }
-        self.kept.clear();
-        let (contents, doubts) = self.contents(file).unwrap_or_else(|unread| (vec![unread], Vec::new()));
-        let part = |content| Part::new(file, self.rules.clone(), content);
-        let mut parts = contents.into_iter().map(part);
+    pub(super) fn read<'f>(&self, file: &'f InputFile) -> Vec<Part<'f>> {
+        let part = |content| Part::new(file, self.clone(), content);
+        let parts = self.parts(file).unwrap_or_else(|unread| vec![part(unread)]);
         if !file.is_passed_over {
-            return parts.map(|part| Part { doubts: doubts.clone(), ..part }).collect();
+            return parts;
         }
-        let asks =
-            |it: Part<'_>| it.refusal().is_some() && !it.is_unread() || it.kind.moves_money() && it.len() > 0;
-        Vec::from_iter(parts.any(asks).then(|| part(Content::PassedOver)))
+        let asks = |it: &Part<'_>| {
+            it.refusal().is_some() && !it.is_unread() || it.kind.moves_money() && it.len() > 0
+        };
+        Vec::from_iter(parts.iter().any(asks).then(|| part(Content::PassedOver)))
     }
 
-    /// What a file holds, and the doubts about its table.
-    fn contents(&mut self, file: &'f InputFile) -> Result<(Vec<Content>, Vec<Finding>), Content> {
-        let before = self.rules.needs_markers().then(|| complete::stamp(&file.path));
+    fn parts<'f>(&self, file: &'f InputFile) -> Result<Vec<Part<'f>>, Content> {
+        let before = self.needs_markers.then(|| complete::stamp(&file.path));
         let bytes = read::load(&file.path)?;
-        let form = Form::of(&bytes);
-        let missing = before
-            .and_then(|before| complete::check_marker(&file.path, before, self.rules.is_production).err());
-        let parsed = match (form, missing.as_deref()) {
-            (Form::Xml, _) => self.messages(bytes).map(|contents| (contents, Vec::new())),
-            (Form::Xlsx, _) | (_, None) => self.table(file, &bytes, form, None),
+        let missing = before.and_then(|before| complete::check_marker(&file.path, before).err());
+        let parsed = match Form::of(&bytes) {
+            Form::Xml => self.messages(file, bytes),
+            Form::Xlsx => self.table(file, &bytes, Form::Xlsx, None),
             // A waiver may stand in for the marker.
-            (_, Some(missing)) if self.rules.is_production => self.table(file, &bytes, form, Some(missing)),
-            (_, Some(missing)) => Err(Content::HeldBack(missing.to_owned())),
+            form => self.table(file, &bytes, form, missing.as_deref()),
         };
         parsed.map_err(|unread| missing.map_or(unread, Content::HeldBack))
     }
 
     /// `incomplete` says why the file may be cut short.
-    fn table(
-        &mut self,
+    fn table<'f>(
+        &self,
         file: &'f InputFile,
         bytes: &[u8],
         form: Form,
         incomplete: Option<&str>,
-    ) -> Result<(Vec<Content>, Vec<Finding>), Content> {
+    ) -> Result<Vec<Part<'f>>, Content> {
         // Also where the journal does not keep them, the other columns tell one payment from another.
-        let rules = &self.rules;
-        let payments = table::read_whole_payments(bytes, &rules.order.table, &rules.currencies)
+        let payments = table::read_whole_payments(bytes, &self.order.table, &self.currencies)
             .map_err(|error| Content::Unreadable(error.to_string(), Some(form)))?;
-        let warnings = payments.warnings();
-        if self.warned.insert(&file.path) {
-            let is_news = |it: &&Warning| match it {
-                Warning::NoLineEnd(_) => !rules.needs_markers() || incomplete.is_some(),
-                _ => !rules.is_production || production::doubt_in(it).is_none(),
-            };
-            for warning in warnings.iter().filter(is_news) {
-                self.host.warn(&format!("{}: {warning}", file.shown()));
-            }
+        let mut warnings = payments.warnings();
+        let keeps_others = matches!(self.order.payload, Some(Payload::Full | Payload::Hash));
+        if keeps_others && payments.has_stale_others() && !warnings.contains(&Warning::StaleFormulas) {
+            warnings.push(Warning::StaleFormulas);
         }
-        let doubts =
-            if rules.is_production { production::doubts(bytes, incomplete, &warnings) } else { Vec::new() };
+        let oddity = |warning: &Warning| match warning {
+            // The marker decides whether the file is whole.
+            Warning::NoLineEnd(_) => self.is_check.then(|| (Notice::NotCheckable, warning.to_string())),
+            _ => doubts::doubt_in(warning).is_none().then(|| (Notice::ReadAsSent, warning.to_string())),
+        };
         let columns = Columns::from_table(&payments);
-        Ok((vec![Content::Table(Box::new(payments), form, columns)], doubts))
+        Ok(vec![Part {
+            doubts: doubts::of_table(bytes, incomplete, &warnings),
+            oddities: warnings.iter().filter_map(oddity).collect(),
+            ..Part::new(file, self.clone(), Content::Table(Box::new(payments), form, columns))
+        }])
     }
 
-    fn messages(&self, bytes: Vec<u8>) -> Result<Vec<Content>, Content> {
+    fn messages<'f>(&self, file: &'f InputFile, bytes: Vec<u8>) -> Result<Vec<Part<'f>>, Content> {
         let content = |mut message: Message| {
-            message.allow_currencies(&self.rules.currencies);
+            message.allow_currencies(&self.currencies);
             Content::Message(Box::new(message))
         };
+        let part = |content| {
+            let part = Part::new(file, self.clone(), content);
+            Part { doubts: Vec::from_iter(part.doubt_about_header()), ..part }
+        };
         let (messages, others) = read::read_contents(bytes)?;
-        Ok(messages.into_iter().map(content).chain(others.into_iter().map(Content::Other)).collect())
+        Ok(messages
+            .into_iter()
+            .map(content)
+            .chain(others.into_iter().map(Content::Other))
+            .map(part)
+            .collect())
     }
 }
 
@@ -272,7 +246,8 @@ impl<'f> Part<'f> {
             Content::Table(..) => (MessageType::Pacs008, String::new()),
             _ => (MessageType::Pacs002, String::new()),
         };
-        Self { file, rules, kind, id, content, doubts: Vec::new(), group: None, said: OnceLock::new() }
+        let (doubts, oddities, group, said) = Default::default();
+        Self { file, rules, kind, id, content, doubts, oddities, group, said }
     }
 
     /// The other columns of a table.
@@ -335,29 +310,67 @@ impl<'f> Part<'f> {
     }
 
     /// What the user must know of it, whatever becomes of its transactions. An import and `--check` print these, and put them into `--json`.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    pub(super) fn notices(&self) -> Vec<(Notice, String)> {
         let has_till_time = self.message().is_some_and(Message::has_till_time);
         let till_time = has_till_time
-            .then(|| "its TillTm is not watched: its payments are settled with their session".into());
-        self.other_sender().into_iter().chain(till_time).collect()
+            .then(|| "its TillTm is not watched: its payments are settled with their session".to_owned());
+        let unchecked = self.unchecked_sender().map(|why| (Notice::NotCheckable, why));
+        let till_time = till_time.map(|why| (Notice::ReadAsSent, why));
+        unchecked.into_iter().chain(till_time).chain(self.oddities.iter().cloned()).collect()
     }
 
-    /// Names the first bank for which the sender may not pay, where that is not enforced.
-    fn other_sender(&self) -> Option<String> {
-        let Rules { banks, order, is_check, .. } = &self.rules;
-        let (source, sender, advice) = match &order.sender {
-            Some(sender) if *is_check => {
-                ("--sender is", &**sender, "an import rejects that, unless it is an alias or a delegate")
-            }
-            Some(_) => return None,
-            None => ("its header is from", self.message()?.header().sender.as_str(), "--sender rejects that"),
-        };
+    /// The first of some banks that it debits, and for which a sender may not pay.
+    fn debited_against(&self, sender: &str, counts: impl Fn(&str) -> bool) -> Option<&str> {
+        let banks = &self.rules.banks;
         if sender.is_empty() || banks.is_house(sender) || !self.kind.moves_money() {
             return None;
         }
         let mut debited = self.transactions().map(|it| it.debited_agent);
-        let bank = debited.find(|bank| !bank.is_empty() && !banks.may_send(sender, bank))?;
-        Some(format!("{source} {}, but it debits {}; {advice}", quote(sender), quote(bank)))
+        debited.find(|bank| !bank.is_empty() && !banks.may_send(sender, bank) && counts(bank))
+    }
+
+    /// Without a journal, it is unknown whether a sender is an alias or a delegate of the bank that it debits.
+    fn unchecked_sender(&self) -> Option<String> {
+        let (source, sender) = match &self.rules.order.sender {
+            _ if !self.rules.is_check => return None,
+            Some(sender) => ("--sender is", sender.as_str()),
+            None => ("its header is from", self.message()?.header().sender.as_str()),
+        };
+        let bank = self.debited_against(sender, |_| true)?;
+        Some(format!(
+            "{source} {}, but it debits {}; an import does not book that, unless it is an alias or a delegate",
+            quote(sender),
+            quote(bank)
+        ))
+    }
+
+    /// Without `--sender`, only the header says who has sent a message. A bank without an account pays nothing in any case.
+    fn doubt_about_header(&self) -> Option<Finding> {
+        let sender = &self.message().filter(|_| self.rules.order.any_sender)?.header().sender;
+        let bank = self.debited_against(sender, |bank| self.rules.banks.account(bank).is_some())?;
+        Some(Finding {
+            doubt: Doubt::OtherSender,
+            subject: format!("the import of the message {}", self.hash()),
+            message: format!(
+                "its header is from {}, but it debits {}, and is neither an alias nor a delegate of that bank",
+                quote(sender),
+                quote(bank)
+            ),
+        })
+    }
+
+    /// A hash of what it asks for.
+    pub(super) fn hash(&self) -> String {
+        let mut asked = Sha256::default();
+        for it in self.transactions() {
+            let [from, to] = it.addressed;
+            let texts = [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id, from, to];
+            asked.update(texts.join("\0") + "\0");
+            asked.update(it.date.map_or(0, |date| date.number()).to_le_bytes());
+            asked.update(it.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
+            asked.update(it.amount.map_or([0; 3], |amount| amount.currency.code));
+        }
+        derived_id(&[self.kind.name().as_bytes(), self.id.as_bytes(), &asked.finalize()])
     }
 
     /// Its transactions. Those of a table have their other columns in place of XML, and their date and amount only as values.

@@ -1,8 +1,10 @@
-//! Finds the names of which `--init` must not make a bank. Pure.
+//! Finds the names that should not be declared as banks. Pure.
 
 use std::collections::{BTreeMap, HashMap};
 
 use tercet_iso20022::write::xml::passes_for_bic;
+use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
+use tercet_proto::text::shown;
 use unicode_normalization::UnicodeNormalization;
 
 /// What programs and people write where they have no bank, as [`letters`].
@@ -13,12 +15,14 @@ const SUBJECTS: [&str; 4] = ["BANK", "BIC", "AGENT", "银行"];
 /// Cyrillic and Greek capitals and Latin ones that pass for digits, and what they are taken for.
 const ALIKE: [&str; 2] = ["АВЕКМНОРСТУХІЈЅΑΒΕΖΗΙΚΜΝΟΡΤΥΧOI", "ABEKMH0PCTYX1JSABEZH1KMN0PTYX01"];
 
-/// Why a name gets no account.
+/// Why a name gets no command that declares it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Doubt<'a> {
     Placeholder,
     /// It may be the clearing house.
     House,
+    /// An account that is no bank's has this name.
+    OtherAccount,
     LooksLike(&'a str),
 }
 
@@ -27,11 +31,14 @@ fn letters(name: &str) -> String {
     name.nfkd().filter(|one| one.is_alphanumeric()).flat_map(char::to_uppercase).collect()
 }
 
-/// Whether a name stands where a bank is missing.
+/// Whether a name stands where a bank is missing, or could be taken for a flag or for one of Tercet's own accounts.
 pub(super) fn is_placeholder(name: &str) -> bool {
     let letters = letters(name);
     let is_listed = |word: &str| PLACEHOLDERS.split(' ').any(|listed| listed == word);
-    name.starts_with(['{', '<', '[', '$', '#', '%', '='])
+    name.starts_with(['{', '<', '[', '$', '#', '%', '=', '-'])
+        || name.contains([':', '\\'])
+        || name.len() > MAX_PARTICIPANT_BYTES
+        || shown(name) != name
         || letters.chars().all(|one| one == '0')
         || letters.len() > 2 && letters.chars().all(|one| one == 'X')
         || is_listed(&letters)
@@ -52,14 +59,28 @@ fn outline(name: &str) -> String {
     short.trim_start_matches(|one| is_number && one == '0').chars().map(alike).collect()
 }
 
+/// Whether one slip of the hand makes a name of a BIC: another character, one more or less, or two swapped.
+fn is_slip_of(name: &str, bic: &str) -> bool {
+    let (name, bic) = (name.as_bytes(), bic.as_bytes());
+    let start = name.iter().zip(bic).take_while(|(one, other)| one == other).count();
+    let (name, bic) = (&name[start..], &bic[start..]);
+    let end = name.iter().rev().zip(bic.iter().rev()).take_while(|(one, other)| one == other).count();
+    match (&name[..name.len() - end], &bic[..bic.len() - end]) {
+        ([_], [] | [_]) | ([], [_]) => true,
+        ([a, b], [c, d]) => (a, b) == (d, c),
+        _ => false,
+    }
+}
+
 /// The doubtful ones of the `new` names. Of new ones that look alike, only a single BIC is above doubt.
 pub(super) fn doubts<'a>(
     new: &[&'a str],
     known: impl Iterator<Item = &'a str>,
 ) -> BTreeMap<&'a str, Doubt<'a>> {
+    let known = Vec::from_iter(known);
     let mut by_outline: HashMap<String, Vec<(&str, bool)>> = HashMap::new();
     let proper = new.iter().filter(|name| !is_placeholder(name));
-    for (name, is_known) in known.map(|name| (name, true)).chain(proper.map(|name| (*name, false))) {
+    for (name, is_known) in known.iter().map(|name| (*name, true)).chain(proper.map(|name| (*name, false))) {
         by_outline.entry(outline(name)).or_default().push((name, is_known));
     }
     let alike = |outline: &str| by_outline.get(outline).into_iter().flatten().copied();
@@ -81,7 +102,10 @@ pub(super) fn doubts<'a>(
         let head = outline.get(..8).filter(|_| (9..=12).contains(&outline.len()));
         let head_office = || alike(head?).find(|(other, _)| passes_for_bic(other));
         let whole = || cut_short.get(outline.as_str()).copied();
-        rival.or_else(head_office).map(|(other, _)| other).or_else(whole).map(Doubt::LooksLike)
+        let meant = || {
+            known.iter().copied().find(|bic| bic.len() == 8 && is_slip_of(name, bic) && passes_for_bic(bic))
+        };
+        rival.or_else(head_office).map(|(other, _)| other).or_else(whole).or_else(meant).map(Doubt::LooksLike)
     };
     new.iter().filter_map(|name| Some((*name, doubt(name)?))).collect()
 }
@@ -104,6 +128,9 @@ mod tests {
             "AAAACNBJAXXX",
             "AAAACNBJX",
             "AAAACNB",
+            "AAAACNBK",
+            "AAAANCBJ",
+            "AAACNBJ",
             "Unknown Bank",
             "BIC missing",
             "未知银行",
@@ -124,17 +151,7 @@ mod tests {
             assert_eq!(doubted(&[name]), [name]);
         }
         assert_eq!(
-            doubted(&[
-                "AAAACNBK",
-                "AAAACNSH001",
-                "XX",
-                "10",
-                "100",
-                "100XXX",
-                "工商银行",
-                "Credit Sud",
-                "TBC Bank"
-            ]),
+            doubted(&["AAAACNSH001", "XX", "10", "100", "100XXX", "工商银行", "Credit Sud", "TBC Bank"]),
             [""; 0]
         );
         assert_eq!(doubted(&["BBBBCNSH", "bbbbcnsh", "Acme", "ACME"]), ["ACME", "Acme", "bbbbcnsh"]);

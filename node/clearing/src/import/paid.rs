@@ -27,6 +27,8 @@ pub(super) struct Paid {
     pub(super) xml: Bytes,
     /// Whether its entry has several payers and payees, so that another bank may have paid this one.
     pub(super) is_payer_unknown: bool,
+    /// Whether its entry may also move a CUSTOMER account, which a return between the banks would leave as it is.
+    pub(super) moves_wallet: bool,
     /// Only of a POST.
     pub(super) held: Option<Held>,
 }

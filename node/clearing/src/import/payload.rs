@@ -14,6 +14,15 @@ use crate::text::hex;
 /// An entry that cannot have its transaction's date names it before its payload, between these.
 const ASKED_DATE: [&str; 2] = ["<!-- IntrBkSttlmDt ", " -->"];
 
+/// By default, a row's other columns leave only their hash, between these. Delivery does not ask for them.
+const ROW_DIGEST: [&str; 2] = ["<!-- columns not kept, SHA-256 ", " -->"];
+
+/// That hash.
+pub(super) fn digest_of_row(entry: &v1::Entry) -> Option<Hash> {
+    let text = str::from_utf8(transaction_xml(entry)).ok()?;
+    tercet_base::hex::decode(text.strip_prefix(ROW_DIGEST[0])?.strip_suffix(ROW_DIGEST[1])?)?.try_into().ok()
+}
+
 /// The date that an entry's transaction has asked for.
 pub(super) fn asked_date(entry: &v1::Entry) -> Option<BusinessDate> {
     let noted =
@@ -27,11 +36,12 @@ pub(super) fn transaction_xml(entry: &v1::Entry) -> &[u8] {
     noted.and_then(|rest| rest.get(BUSINESS_DATE_BYTES + ASKED_DATE[1].len()..)).unwrap_or(&entry.payload)
 }
 
-/// The payload of a transaction's entry, with the date that it has asked for if it is rolled. Of a row, nothing is kept unless that is asked for.
+/// The payload of a transaction's entry, with the date that it has asked for if it is rolled.
 pub(super) fn of_transaction(it: &Instruction<'_>, rolled_from: Option<BusinessDate>) -> Vec<u8> {
     let asked = it.part.rules.order.payload;
+    let digest = || ROW_DIGEST.join(&hex(&sha256(it.xml.as_bytes())));
     let withheld = stand_in(it.part.kind, asked, it.xml)
-        .or((it.part.id.is_empty() && asked.is_none()).then(String::new));
+        .or_else(|| (it.part.id.is_empty() && asked.is_none() && !it.xml.is_empty()).then(digest));
     let kept = withheld.map_or_else(|| it.payload().into_owned(), String::into_bytes);
     let Some(noted) = rolled_from.map(|date| ASKED_DATE.join(&date.to_string()).into_bytes()) else {
         return kept;
@@ -53,7 +63,7 @@ pub enum Payload {
 /// What a payload is, after the date that it may name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kept<'a> {
-    /// Of a row without other columns, or of a group return.
+    /// Of a row whose other columns are not kept, or of a group return.
     Nothing,
     Element(&'a str),
     /// The other columns of a row, as JSON.
@@ -87,7 +97,7 @@ impl<'a> Kept<'a> {
             Hash::try_from(payload).ok().filter(|_| !(text.starts_with('<') && text.ends_with('>')))
         {
             Self::Withheld { kind: None, hash: Some(hash) }
-        } else if text.is_empty() {
+        } else if text.is_empty() || text.starts_with(ROW_DIGEST[0]) {
             Self::Nothing
         } else {
             Self::Element(text)

@@ -44,7 +44,7 @@ impl Relays {
     }
 
     /// Whether a bank is only ever paid for others.
-    pub(super) fn relays(&self, bank: &str) -> bool {
+    fn relays(&self, bank: &str) -> bool {
         self.behind.contains_key(bank) && !self.principals.contains(bank)
     }
 

@@ -1,6 +1,6 @@
-//! Notices a payment that the rules have to book, although it looks like an earlier one. Pure.
+//! Notices a payment that is no duplicate by the rules, although it looks like an earlier one. Pure.
 //!
-//! Invariant: this only warns. Banks may use these references again.
+//! Invariant: this never rejects a payment, because banks may use these references again. It waits for the operator.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -12,7 +12,7 @@ use super::keys::{Mark, is_given};
 use super::payload::asked_date;
 use crate::participants::Banks;
 
-/// What two payments of one bank share beside their amount.
+/// What two payments between the same banks share beside their amount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Shared {
     InstructionIds,
@@ -21,6 +21,11 @@ pub(super) enum Shared {
 }
 
 impl Shared {
+    /// Whether the later payment waits for the operator. The duplicate rules themselves tell two payments with one TxId apart, or reject one.
+    pub(super) const fn holds_back(self) -> bool {
+        !matches!(self, Self::DateAndTxId)
+    }
+
     pub(super) const fn words(self) -> &'static str {
         match self {
             Self::InstructionIds => "the same InstrId, EndToEndId and amount, in another message",
@@ -63,7 +68,7 @@ pub(super) fn reference_in_message<'a>(tx_id: &'a str, end_to_end_id: &'a str) -
 }
 
 fn of(
-    bank: impl FnOnce() -> String,
+    banks: impl FnOnce() -> [String; 2],
     amount: (i64, &[u8]),
     date: Option<BusinessDate>,
     ids: [&str; 5],
@@ -75,7 +80,7 @@ fn of(
         is_given(message) && is_given(reference),
         is_given(tx) && is_given(uetr),
     ];
-    let payment = if applies.contains(&true) { hash((bank(), amount)) } else { return [None; 3] };
+    let payment = if applies.contains(&true) { hash((banks(), amount)) } else { return [None; 3] };
     let print =
         |shared, same: u64, other: u64| Fingerprint { shared, same: hash((shared, payment, same)), other };
     [
@@ -87,19 +92,29 @@ fn of(
 
 /// Those of an imported payment.
 pub(super) fn of_entry(entry: &v1::Entry, banks: &Banks) -> Fingerprints {
-    let (Some(ids), Some(debit), None) = (&entry.references, entry.postings.first(), &entry.link) else {
+    let (Some(ids), [debit, credit], None) = (&entry.references, &entry.postings[..], &entry.link) else {
         return [None; 3];
     };
     let ids = [&ids.message_id, &ids.instruction_id, &ids.end_to_end_id, &ids.transaction_id, &ids.uetr]
         .map(String::as_str);
-    of(|| banks.family(&debit.account), (debit.amount, debit.currency.as_bytes()), asked_date(entry), ids)
+    of(
+        || [debit, credit].map(|it| banks.family(&it.account)),
+        (debit.amount, debit.currency.as_bytes()),
+        asked_date(entry),
+        ids,
+    )
 }
 
 /// Those of a payment in a file.
 pub(super) fn of_payment(it: &Instruction<'_>) -> Fingerprints {
     let (Some(amount), banks) = (it.amount, &it.part.rules.banks) else { return [None; 3] };
     let ids = [&it.part.id, it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr];
-    of(|| banks.family(it.debited_agent), (amount.minor_units, &amount.currency.code), it.date, ids)
+    of(
+        || [it.debited_agent, it.credited_agent].map(|bank| banks.family(bank)),
+        (amount.minor_units, &amount.currency.code),
+        it.date,
+        ids,
+    )
 }
 
 #[cfg(test)]
@@ -125,6 +140,7 @@ mod tests {
             ("N", Transaction { date: tomorrow, uetr: "", instruction_id: "", ..first.clone() }, None),
             ("M", Transaction { uetr: "v", ..first.clone() }, Some(Shared::DateAndTxId)),
             ("N", Transaction { debited_agent: "CCCCCNGZ", ..first.clone() }, None),
+            ("N", Transaction { credited_agent: "CCCCCNGZ", ..first.clone() }, None),
         ] {
             let prints = of_payment(&example_instruction(MessageType::Pacs008, message, second.clone()));
             let found = prints

@@ -11,15 +11,21 @@ use tercet_proto::canonical::BusinessDate;
 use tercet_proto::money::format_count;
 use tercet_proto::reason::Reason;
 
+use super::books::Books;
 use super::causes::Cause;
 use super::input::{Content, Instruction, Part};
+use super::missing::Needs;
 use super::names::is_placeholder;
 use super::slots::{Outcome, Remark};
+use crate::Notice;
 use crate::failure::{Failure, FailureKind};
 use crate::text::{counted, printable};
 
 /// So many transactions that are not booked are named. `--json` and the answers have all of them.
 pub(super) const FAULTS_SHOWN: u64 = 20;
+
+const UNCOMPARED: &str = "it is taken for the booked payment with its references, banks and amount, and is not booked again; their customers \
+    cannot be compared, because their columns differ or the journal has kept too little; later payments of this file may be in the same case";
 
 /// What a line of JSON says of a transaction as its file has it. All values are texts, and empty if the file has none.
 #[derive(Debug, Default, Serialize)]
@@ -76,7 +82,11 @@ impl<'a> Described<'a> {
             credited_agent: it.credited_agent,
             minor_units: it.amount.map(|amount| amount.minor_units.to_string()).unwrap_or_default(),
             detail: it.detail(),
-            warnings: if it.position == 1 { it.part.warnings() } else { Vec::new() },
+            warnings: if it.position == 1 {
+                it.part.notices().into_iter().map(|(_, text)| text).collect()
+            } else {
+                Vec::new()
+            },
             ..Self::whole(it.part)
         }
     }
@@ -122,7 +132,8 @@ pub trait Listener: Send {
 
     fn finding(&mut self, finding: &Finding<'_>) -> Result<(), Failure>;
 
-    fn warn(&mut self, message: &str);
+    /// Tells the user something harmless.
+    fn notify(&mut self, _notice: Notice, _message: &str) {}
 
     /// The files have so many bytes.
     fn begin(&mut self, _bytes: u64) {}
@@ -134,12 +145,16 @@ pub trait Listener: Send {
 }
 
 impl dyn Listener + '_ {
-    pub(super) fn warn_of(&mut self, part: &Part<'_>, message: &str) {
-        self.warn(&format!("{}: {message}", part.file.shown()));
+    pub(super) fn notify_of(&mut self, notice: Notice, part: &Part<'_>, message: &str) {
+        self.notify(notice, &format!("{}: {message}", part.file.shown()));
     }
 
-    pub(super) fn warn_at(&mut self, it: &Instruction<'_>, message: &str) {
-        self.warn(&format!("{}:{}: {message}", it.part.file.shown(), it.line));
+    pub(super) fn notify_all_of(&mut self, part: &Part<'_>) {
+        part.notices().iter().for_each(|(notice, message)| self.notify_of(*notice, part, message));
+    }
+
+    pub(super) fn notify_at(&mut self, notice: Notice, it: &Instruction<'_>, message: &str) {
+        self.notify(notice, &format!("{}:{}: {message}", it.part.file.shown(), it.line));
     }
 }
 
@@ -162,6 +177,10 @@ pub struct Tally {
     unhandled: u64,
     /// Messages that move no money.
     skipped: u64,
+    /// Known transactions whose entries contradict them.
+    misbooked: u64,
+    /// The commands that make what the journal lacks.
+    advice: String,
 }
 
 impl Tally {
@@ -173,6 +192,7 @@ impl Tally {
             (self.unreadable, format!("{} refused", counted(self.unreadable, "file", "files"))),
             (self.held_back, format!("{} held back", counted(self.held_back, "file", "files"))),
             (self.unhandled, format!("{} not handled", format_count(self.unhandled))),
+            (self.misbooked, format!("{} booked wrongly before", format_count(self.misbooked))),
         ];
         counts.into_iter().filter(|(count, _)| *count > 0).map(|(_, text)| text).collect()
     }
@@ -202,7 +222,7 @@ impl Tally {
             (0, _) if self.pending + self.held_back == 0 && self.rejected == self.malformed => {
                 Err(Failure::input(format!("nothing is booked: {left_over}")))
             }
-            _ => Err(Failure::new(FailureKind::InPart, format!("not booked: {left_over}"))),
+            _ => Err(Failure::new(FailureKind::InPart, format!("not booked: {left_over}{}", self.advice))),
         }
     }
 }
@@ -211,6 +231,8 @@ impl Tally {
 pub(super) struct Report<'a> {
     pub(super) listener: &'a mut dyn Listener,
     tally: Tally,
+    /// Those of the transactions that wait for a bank or lack a currency.
+    needs: Needs,
     /// The names that were taken for branches.
     branches: HashSet<String>,
     /// The file of which it was last said that its payments cannot be compared.
@@ -219,7 +241,13 @@ pub(super) struct Report<'a> {
 
 impl<'a> Report<'a> {
     pub(super) fn new(listener: &'a mut dyn Listener) -> Self {
-        Self { listener, tally: Tally::default(), branches: HashSet::new(), uncompared: None }
+        Self {
+            listener,
+            tally: Tally::default(),
+            needs: Needs::default(),
+            branches: HashSet::new(),
+            uncompared: None,
+        }
     }
 
     /// Tells what has become of a transaction.
@@ -232,6 +260,17 @@ impl<'a> Report<'a> {
             _ => &mut tally.booked,
         } += 1;
         tally.malformed += u64::from(verdict.cause == Some(Cause::Fault));
+        tally.misbooked +=
+            u64::from(matches!(outcome.remark, Some(Remark::Announcement | Remark::OtherBanks)));
+        if let Some(
+            Cause::UnknownPayer
+            | Cause::UnknownPayee
+            | Cause::FutureDate
+            | Cause::Refused(Reason::CurrencyUnknown),
+        ) = verdict.cause
+        {
+            self.needs.add(it);
+        }
         if let (Status::Changed, Some(entry)) = (verdict.status(), verdict.entry) {
             *tally.rolled.entry(entry.date).or_default() += 1;
         }
@@ -240,13 +279,20 @@ impl<'a> Report<'a> {
         if let Some(StatusReason { code, sentence }) = reason.as_ref().filter(|_| count <= FAULTS_SHOWN) {
             let advice = advice(it, outcome).map(|advice| format!("; {advice}")).unwrap_or_default();
             let more = if count == FAULTS_SHOWN { "; further ones get no warning" } else { "" };
-            self.listener.warn_at(it, &format!("{status} {code}: {sentence}{advice}{more}"));
+            self.listener.notify_at(
+                Notice::NotBooked,
+                it,
+                &format!("{status} {code}: {sentence}{advice}{more}"),
+            );
         }
         let remarks = self.remarks(it, outcome);
         // Importing an inbox again would say this of every row.
         let is_said = outcome.remark == Some(Remark::Uncompared)
             && self.uncompared.replace(part.file.path.clone()).is_some_and(|last| last == part.file.path);
-        remarks.iter().skip(is_said.into()).for_each(|remark| self.listener.warn_at(it, remark));
+        remarks
+            .iter()
+            .skip(is_said.into())
+            .for_each(|(notice, remark)| self.listener.notify_at(*notice, it, remark));
         if !self.listener.wants_findings() {
             return Ok(());
         }
@@ -259,30 +305,35 @@ impl<'a> Report<'a> {
         });
         let (reason, why) = reason.as_ref().map_or(("", ""), |reason| (reason.code, &reason.sentence));
         let mut described = Described::of(it);
-        described.warnings.extend(remarks.into_iter().chain(advice_on_doubt(it, outcome)));
+        described
+            .warnings
+            .extend(remarks.into_iter().map(|(_, text)| text).chain(advice_on_doubt(it, outcome)));
         self.listener.finding(&Finding::Imported { described, status, reason, why, entry })
     }
 
     /// What is odd about a transaction that is booked.
-    fn remarks(&mut self, it: &Instruction<'_>, outcome: &Outcome) -> Vec<String> {
+    fn remarks(&mut self, it: &Instruction<'_>, outcome: &Outcome) -> Vec<(Notice, String)> {
         let (key, banks) = (&outcome.key, &it.part.rules.banks);
-        let mut remarks = Vec::from_iter(outcome.remark.map(|remark| match remark {
-            Remark::Reversed(seq) => format!("{key} was booked, but is reversed by seq {seq}; paying it again takes new references"),
-            Remark::Announcement => format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it"),
-            Remark::Similar(seq) => format!("{key} is booked, although seq {seq} of a program may be the same transaction: compare them, and undo one with `tercet reverse`, or a return with an ADJUSTMENT"),
-            Remark::Repeats(seq, shared) => format!("{key} is booked, although it may repeat seq {seq}, which has {}: compare them, and undo one with `tercet reverse`", shared.words()),
-            Remark::Uncompared => "it is taken for the booked payment with its references, banks and amount, and is not booked again; their customers cannot be compared, because their columns differ or the journal has kept too little without --payload full; later payments of this file may be in the same case".to_owned(),
-            Remark::OtherBanks => format!("{key} is booked between other banks than {} and {}", printable(it.debited_agent), printable(it.credited_agent)),
+        let remark = outcome.remark.and_then(|remark| Some(match remark {
+            Remark::Reversed(seq) => (Notice::KnownPayment, format!("{key} was booked, but is reversed by seq {seq}; paying it again takes new references")),
+            Remark::Uncompared => (Notice::KnownPayment, UNCOMPARED.to_owned()),
+            Remark::Announcement => (Notice::BookedWrongly, format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it")),
+            Remark::OtherBanks => (Notice::BookedWrongly, format!("{key} is booked between other banks than {} and {}; `tercet reverse --key {key}` undoes it", printable(it.debited_agent), printable(it.credited_agent))),
+            Remark::Similar(_) | Remark::Repeats(..) => return None,
         }));
+        let mut remarks = Vec::from_iter(remark);
         for bank in [it.debited_agent, it.credited_agent] {
             if outcome.verdict.cause.is_none()
                 && banks.is_undeclared_branch(bank)
                 && self.branches.insert(bank.to_owned())
             {
-                remarks.push(format!(
-                    "{} is taken for a branch of {}; `tercet account alias` confirms that",
-                    printable(bank),
-                    printable(&banks.participant(bank))
+                remarks.push((
+                    Notice::ReadAsSent,
+                    format!(
+                        "{} is taken for a branch of {}; `tercet account alias` confirms that",
+                        printable(bank),
+                        printable(&banks.participant(bank))
+                    ),
                 ));
             }
         }
@@ -300,7 +351,7 @@ impl<'a> Report<'a> {
             _ => (&mut self.tally.unreadable, Status::Rejected, &*refused),
         };
         *count += 1;
-        self.listener.warn_of(part, &format!("{what}: {}", reason.sentence));
+        self.listener.notify_of(Notice::NotBooked, part, &format!("{what}: {}", reason.sentence));
         if !self.listener.wants_findings() {
             return Ok(());
         }
@@ -312,19 +363,28 @@ impl<'a> Report<'a> {
     /// Tells of a message that moves no money.
     pub(super) fn skip(&mut self, part: &Part<'_>) {
         self.tally.skipped += 1;
-        self.listener.warn_of(part, &format!("a {} is a report, and is not booked", part.type_name()));
+        self.listener.notify_of(
+            Notice::PassedOver,
+            part,
+            &format!("a {} is a report, and is not booked", part.type_name()),
+        );
     }
 
     /// Returns the counts. A failure says what was done before it.
-    pub(super) fn end(self, journal: &str, ended: Result<(), Failure>) -> Result<Tally, Failure> {
-        let Err(mut failure) = ended.and(self.listener.advance(0)) else { return Ok(self.tally) };
+    pub(super) fn end(self, books: &Books<'_>, ended: Result<(), Failure>) -> Result<Tally, Failure> {
+        let Err(mut failure) = ended.and(self.listener.advance(0)) else {
+            return Ok(Tally {
+                advice: books.with_present(|present| self.needs.advice(present)),
+                ..self.tally
+            });
+        };
         if failure.kind == FailureKind::Refused && self.tally.booked > 0 {
             failure.kind = FailureKind::InPart;
         }
         let advice = "what is not decided has no answer; importing the same files again is safe";
         failure.message.push_str(&format!(
             "; {advice}\nbefore that, {}: {}",
-            printable(journal),
+            printable(&books.journal),
             self.tally.describe()
         ));
         Err(failure)
@@ -352,7 +412,14 @@ fn advice(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
 fn advice_on_doubt(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
     let doubt = outcome.verdict.cause?.doubt()?;
     let named = format!("{}#{}@{}", it.part.file.shown(), it.position, it.digest()).replace('\'', r"'\''");
-    Some(format!("{doubt}. If it is not paid yet, --not-repeated '{named}' books it"))
+    let likeness = match outcome.remark {
+        Some(Remark::Similar(seq)) => format!("seq {seq} of a program may be the same transaction: "),
+        Some(Remark::Repeats(seq, shared)) => {
+            format!("it may repeat seq {seq}, which has {}: ", shared.words())
+        }
+        _ => String::new(),
+    };
+    Some(format!("{likeness}{doubt}. If it is not paid yet, --not-repeated '{named}' books it"))
 }
 
 fn advice_on_unknown(part: &Part<'_>, bank: &str) -> String {
@@ -361,12 +428,8 @@ fn advice_on_unknown(part: &Part<'_>, bank: &str) -> String {
         format!("{shown} is the clearing house, and no bank is named behind it")
     } else if is_placeholder(bank) {
         format!("{shown} is no bank's name")
-    } else if part.rules.is_production {
-        format!("`tercet account` declares {shown} as a bank or an alias")
     } else {
-        format!(
-            "`tercet account` declares {shown} as a bank or an alias, and --init declares a bank that looks like no other"
-        )
+        format!("{shown} is neither a bank nor an alias of this journal")
     }
 }
 
@@ -385,6 +448,7 @@ mod tests {
             (Tally { rejected: 2, malformed: 2, ..none() }, 2),
             (Tally { rejected: 2, malformed: 1, ..none() }, 6),
             (Tally { pending: 1, ..none() }, 6),
+            (Tally { known: 1, misbooked: 1, ..none() }, 6),
             (Tally { held_back: 1, ..none() }, 6),
             (Tally { booked: 1, unreadable: 1, ..none() }, 6),
             (Tally { booked: 1, unhandled: 1, ..none() }, 6),

@@ -14,14 +14,15 @@ use super::books::Books;
 use super::causes::Cause;
 use super::entries::{Draft, PAYLOAD_BYTES, Terms};
 use super::files::InputFile;
-use super::input::{Content, Instruction, Part, Reader};
+use super::input::{Content, Instruction, Part, Rules};
 use super::keys::Key;
 use super::report::Report;
 use super::returns::{self, MAX_RETURNS};
 use super::send::Sender;
 use super::slots::{MAX_DRAFTS, Slot};
 use super::verdict::Verdict;
-use super::{groups, production, versions};
+use super::{doubts, groups, versions};
+use crate::Notice;
 use crate::failure::Failure;
 
 /// Files are read until they have so many bytes, or [`MAX_DRAFTS`] transactions. Then they are booked and answered.
@@ -44,15 +45,15 @@ struct Run<'r, 'l> {
 }
 
 /// Books and answers the files.
-pub(super) async fn run<'f>(
+pub(super) async fn run(
     books: &Books<'_>,
-    files: &'f [InputFile],
-    reader: &mut Reader<'f>,
+    files: &[InputFile],
+    rules: &Rules,
     report: &mut Report<'_>,
 ) -> Result<(), Failure> {
     let mut run = Run { books, sender: Sender::new(books), answers: books.answers.as_ref(), report };
-    let with_returns = run.pass(Pass::Payments, files.iter().collect(), reader).await?;
-    run.pass(Pass::Returns, with_returns, reader).await?;
+    let with_returns = run.pass(Pass::Payments, files.iter().collect(), rules).await?;
+    run.pass(Pass::Returns, with_returns, rules).await?;
     run.sender.guard.summarise_claims().await;
     Ok(())
 }
@@ -63,13 +64,13 @@ impl Run<'_, '_> {
         &mut self,
         pass: Pass,
         files: Vec<&'f InputFile>,
-        reader: &mut Reader<'f>,
+        rules: &Rules,
     ) -> Result<Vec<&'f InputFile>, Failure> {
         let (mut later, mut group) = (Vec::new(), Vec::new());
         // The bytes of the group's files, those of them that count as progress, and its transactions.
         let (mut bytes, mut progress, mut count) = (0, 0, 0);
         for file in files {
-            let parts = reader.read(file);
+            let parts = rules.read(file);
             let is_return = |part: &Part<'_>| part.kind == MessageType::Pacs004;
             if pass == Pass::Payments && parts.iter().any(is_return) {
                 later.push(file);
@@ -78,18 +79,19 @@ impl Run<'_, '_> {
             }
             let is_due = |part: &Part<'_>| part.is_unread() || is_return(part) == (pass == Pass::Returns);
             for mut part in parts.into_iter().filter(is_due) {
-                if let Some(journal) = self.books.production().filter(|_| !part.doubts.is_empty()) {
-                    let obstacle =
-                        production::waive(self.books.client, journal, &part.rules.order, file, &part.doubts);
-                    let obstacle = Box::pin(obstacle).await?;
-                    match obstacle {
+                if !part.doubts.is_empty() {
+                    match Box::pin(doubts::waive(self.books, &part)).await? {
                         Some(why) => part.content = Content::HeldBack(why),
                         None => part.doubts.iter().for_each(|doubt| {
-                            self.report.listener.warn_of(&part, &format!("waived: {}", doubt.message))
+                            self.report.listener.notify_of(
+                                Notice::Overridden,
+                                &part,
+                                &format!("waived: {}", doubt.message),
+                            );
                         }),
                     }
                 }
-                part.warnings().iter().for_each(|warning| self.report.listener.warn_of(&part, warning));
+                self.report.listener.notify_all_of(&part);
                 if let Some(reason) = part.refusal() {
                     self.report.refuse(&part, &reason)?;
                     let is_xml =

@@ -23,7 +23,6 @@ use super::causes::Cause;
 use super::entries::Draft;
 use super::guard::Guard;
 use super::keys::{LAST_ATTEMPT, is_given};
-use super::repetitions;
 use super::slots::{Outcome, Remark, Slot, drafts};
 use super::twins::{by_holder, judge_refusal, kinship, rejection};
 use super::verdict::Verdict;
@@ -53,6 +52,8 @@ fn distinct(slots: &[Slot<'_>], may_share_ids: bool) -> usize {
         (seen.is_empty() || own.is_some() && !seen.contains(""))
             && seen.insert(own.unwrap_or_default().to_owned())
     };
+    // A payment that looks like an earlier one is judged once that is booked.
+    let mut prints = HashMap::new();
     let mut is_new = |draft: &Draft<'_>| {
         // Payments that each have a UETR may share their TxId, if their amounts or their end-to-end ids differ.
         let [by_id, by_uetr] = draft.marks;
@@ -60,6 +61,11 @@ fn distinct(slots: &[Slot<'_>], may_share_ids: bool) -> usize {
         draft.further.is_empty()
             && !draft.division.has_chosen_posts
             && keys.insert(draft.key)
+            && draft
+                .prints
+                .iter()
+                .flatten()
+                .all(|print| !print.repeats(*prints.entry(print.same).or_insert(*print)))
             && by_id
                 .is_none_or(|mark| marks.insert(mark, may_share).is_none_or(|may_too| may_too && may_share))
             && by_uetr.is_none_or(|mark| marks.insert(mark, false).is_none())
@@ -88,8 +94,6 @@ impl<'b> Sender<'b> {
     pub(super) async fn send(&mut self, all: &mut [Slot<'_>]) -> Result<(), Failure> {
         let since = drafts(all).map(|draft| draft.date).min();
         self.guard.begin(all).await?;
-        let print = |draft: &Draft<'_>| repetitions::of_entry(&draft.entry, &self.books.banks);
-        let prints = Vec::from_iter(all.iter().map(|slot| slot.draft().map(print).unwrap_or_default()));
         let mut slots = &mut *all;
         while !slots.is_empty() {
             self.guard.judge(slots).await?;
@@ -111,7 +115,6 @@ impl<'b> Sender<'b> {
             self.guard.history.catch_up(Some(self.newest_seq)).await?;
             slots = rest;
         }
-        self.guard.remark_repetitions(all, &prints).await?;
         Ok(self.guard.remark_reversals(all, since).await?)
     }
 
@@ -207,16 +210,15 @@ impl<'b> Sender<'b> {
             let stored =
                 v1::StoredEntry { seq, recorded_at_us, accounting_date, refused, ..Default::default() };
             let verdict = Verdict::of_entry(&stored, draft.date);
-            let uncompared = || receipt.replayed.then(|| Remark::of_details(draft, &draft.entry))?;
-            let remark =
-                draft.similar.map(Remark::Similar).or_else(uncompared).filter(|_| verdict.cause.is_none());
+            let is_repeated = receipt.replayed && verdict.cause.is_none();
+            let remark = is_repeated.then(|| Remark::of_details(draft, &draft.entry)).flatten();
             *slot = Slot::Decided(Outcome { verdict, key, session, is_known, remark });
             has_advanced = true;
         }
         has_advanced
     }
 
-    /// The journal has unique references, and has refused one entry for its UETR or RtrId. Its draft is a duplicate, or may repeat that.
+    /// The journal has refused one entry for its UETR or RtrId. Its draft is a duplicate, or may repeat that.
     async fn resolve_duplicate(&mut self, slots: &mut [Slot<'_>], refusal: Refusal) -> Result<bool, Failure> {
         let seq = refusal.metadata.get("seq").and_then(|text| text.parse().ok());
         // Only a draft that goes alone has further entries.

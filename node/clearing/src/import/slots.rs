@@ -24,7 +24,7 @@ pub(super) struct Outcome {
     pub(super) remark: Option<Remark>,
 }
 
-/// What the user must know of a payment that is booked already.
+/// What the user must know of a payment that is booked already, or that waits because it looks like one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remark {
     /// By the entry with this seq.
@@ -45,7 +45,7 @@ impl Remark {
     /// What has to be said of a payment that is taken for the one of a booked entry.
     pub(super) fn of_details(draft: &Draft<'_>, entry: &v1::Entry) -> Option<Self> {
         let is_open =
-            entry.link.is_none() && matches!(draft.details(entry), Details::Unknown | Details::Changed);
+            entry.link.is_none() && matches!(draft.own_details(entry), Details::Unknown | Details::Changed);
         is_open.then_some(Self::Uncompared)
     }
 }

@@ -21,10 +21,11 @@ use super::Order;
 use super::books::currencies_of;
 use super::columns::Columns;
 use super::files::{self, InputFile};
-use super::input::{Instruction, Reader, Rules};
+use super::input::{Instruction, Rules};
 use super::keys::{Key, is_given, is_imported};
 use super::paid::Paid;
 use super::payload::Kept;
+use crate::Notice;
 use crate::context::Host;
 use crate::failure::Failure;
 use crate::house::house_name;
@@ -239,11 +240,13 @@ impl<'h> Sources<'h> {
     }
 
     fn read(&self) -> io::Result<Index> {
-        let mut reader = Reader::new(self.host, self.rules.clone());
         let mut index = Index::new(&self.scratch)?;
-        for part in self.files.iter().flat_map(|file| reader.read(file)) {
+        for part in self.files.iter().flat_map(|file| self.rules.read(file)) {
             if let Some(reason) = part.refusal().filter(|_| part.is_unread()) {
-                self.host.warn(&format!("{} is passed over: {}", part.file.shown(), reason.sentence));
+                self.host.notify(
+                    Notice::PassedOver,
+                    &format!("{} is passed over: {}", part.file.shown(), reason.sentence),
+                );
             } else if part.kind.moves_money() {
                 index.tables.extend(part.columns().filter(|it| !index.tables.contains(it)).cloned());
                 for it in part.transactions().filter(|it| it.fault.is_none()) {

@@ -47,7 +47,7 @@ pub(super) fn by_holder(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Option<O
         && (ours.kind, &ours.references, &ours.link) == (theirs.kind, &theirs.references, &theirs.link)
     {
         let is_booked_payment = stored.refused.is_none() && ours.link.is_none();
-        return Some(match is_booked_payment.then(|| draft.details(theirs)) {
+        return Some(match is_booked_payment.then(|| draft.own_details(theirs)) {
             Some(Details::Different) => Cause::KeyTaken.into(),
             Some(Details::Changed) if !draft.it.part.rules.order.assumes_same_customers => {
                 Cause::ChangedRow.into()
@@ -69,7 +69,7 @@ pub(super) enum Kinship {
     Cover,
     /// It was a twin, but is a hold that has ended with nothing posted.
     Released,
-    /// A program's entry that may be the same transaction. The draft is booked with a warning.
+    /// A program's entry that may be the same transaction. The draft waits for the operator.
     Similar,
     /// Another payment, with the same participant, date and TxId.
     SharesTxId,
@@ -125,6 +125,7 @@ pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Kinship {
         Some(true) if is_transfer && is_cover(draft.it.xml) => Kinship::Doubtful,
         Some(true) => Kinship::Twin,
         None if has_tx_id && own.pays_like(&other) => Kinship::Twin,
+        Some(false) if !own.pays_like(&other) => Kinship::None,
         _ if has_tx_id => Kinship::Similar,
         _ => Kinship::None,
     };

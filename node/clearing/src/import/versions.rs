@@ -217,7 +217,7 @@ async fn append_notes(
 #[cfg(test)]
 mod tests {
     use super::super::files::InputFile;
-    use super::super::input::{Reader, Rules};
+    use super::super::input::Rules;
     use super::*;
 
     #[test]
@@ -229,7 +229,7 @@ mod tests {
             let saved = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&saved, format!("<FICdtTrf>{header}{first}{second}</FICdtTrf>")).unwrap();
             let file = InputFile { path: saved.path().into(), ..InputFile::default() };
-            let parts = Reader::new(&crate::context::Quiet, Rules::default()).read(&file);
+            let parts = Rules::default().read(&file);
             assert_eq!(indexes_by_key(&parts[0]).len(), 2);
             hash(&parts[0])
         };

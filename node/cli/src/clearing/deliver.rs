@@ -34,12 +34,12 @@ Examples:
 
 Each run adds what is new to DIR/BANK, in files that are numbered without gaps: pacs.008, pacs.009 and pacs.004, CSV for rows and for what
 is taken back, and a status file when a session is settled. Banks may take their files away. It can be killed and repeated, and a second
-run waits for the first. With the role deliverer the journal records each batch, so another machine continues with the same files.
-A production journal needs that role, and --begin for its first delivery; otherwise the exit code is 3. --local needs neither.
+run waits for the first. The journal records each batch, so another machine continues with the same files. That needs the role deliverer,
+and --begin or --last-file for the first run on a folder. --local needs neither.
 
-Exit code 3: a takeover or a restore has given up delivered entries, or their record. 6: delivery has stopped at a payment whose original
-it needs or at recorded files that lack the customers of --originals, or entries wait for a site. 1: a bank's folder has not taken its
-files; the other banks have theirs.")]
+Exit code 3: one of those is missing, or a takeover or a restore has given up delivered entries or their record. 6: delivery has stopped
+where a bank would lack customers or files, or entries wait for a site. 1: a bank's folder has not taken its files; the other banks have
+theirs.")]
 pub(crate) struct DeliverArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -49,7 +49,7 @@ pub(crate) struct DeliverArgs {
     /// The folder of this journal's deliveries. Its .deliver remembers how far they are
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Confirms that the banks collect from DIR. The first delivery of a production journal needs it; otherwise it has no effect
+    /// Confirms that the banks collect from DIR, and have all files that another outbox has offered. The first run on a folder needs it
     #[arg(long, conflicts_with = "local")]
     begin: bool,
     /// Which entries are delivered. Without a second site, as from a takeover to the failback, none is geo
@@ -58,8 +58,8 @@ pub(crate) struct DeliverArgs {
     /// Files or folders that were imported, for the details that the journal does not keep; may be given several times
     #[arg(long, value_name = "PATH", num_args = 1..)]
     originals: Vec<PathBuf>,
-    /// Delivers a payment whose original is missing all the same, as a row without its customers. Also writes again what an earlier run has
-    /// recorded without originals
+    /// Delivers a payment without its customers if its original is missing, or if it pays several banks. Also writes again what an earlier
+    /// run has recorded without originals
     #[arg(long)]
     without_originals: bool,
     /// After a fork at this seq: tells the banks that what they have got from it on is void, and goes on
@@ -120,7 +120,7 @@ pub(crate) async fn deliver(args: DeliverArgs) -> Result<(), Failure> {
     if args.json {
         let told = json!({
             "journal": args.journal, "out": args.out.to_string_lossy(), "payments": counts.payments, "reversals": counts.reversals,
-            "without_details": counts.without_details, "without_bank": counts.without_bank, "files": files, "last_seq": seq,
+            "without_details": counts.without_details + counts.as_rows, "without_bank": counts.without_bank, "files": files, "last_seq": seq,
             "waiting": waiting, "recorded": is_recorded,
         });
         print(&told.to_string())?;

@@ -33,10 +33,9 @@ enum PayloadArg {
 #[command(after_help = "\
 Examples:
   tercet import inbox/ABCDCNBJ/ --journal interbank --sender ABCDCNBJ --answers answers/
-  tercet import inbox/ --journal interbank --init --answers answers/
-  tercet import inbox/ --journal interbank --only-complete --answers answers/
+  tercet import inbox/ --journal interbank --any-sender --answers answers/
   tercet import inbox/ --check
-  tercet import orders.csv --journal interbank --column to=bank_to --set currency=CZK
+  tercet import orders.csv --journal interbank --sender ABCDCNBJ --column to=bank_to --set currency=CZK
 
 Reads pacs.008, pacs.009 and pacs.004, and CSV or xlsx with the columns id, date, from, to, amount and currency. Payments are booked in the
 order of the files, and returns after all payments. A refused file does not stop the others.
@@ -44,11 +43,13 @@ order of the files, and returns after all payments. A refused file does not stop
 Importing the same files again is safe: nothing in them is booked twice, and they get their first answers. A payment with a future date or an
 unknown bank, or a return without its payment, is pending (PDNG): a later import may book it.
 
-A production journal needs --sender or --any-sender, implies --only-complete, and holds back a sheet with hidden rows or uncalculated formulas.
-There, the sender must be declared, --init declares no bank, and --anyway=DOUBT books a file that is held back, if it is named as a PATH itself.
+An import needs --sender or --any-sender. It prints the commands that declare unknown banks. A CSV file is held back until NAME.done lies
+beside it, and so is a workbook with hidden cells, unread payments or stale formulas. --anyway=DOUBT books such a file, if it is named as a
+PATH itself.
 
 Exit code 0: everything is booked. 6: something is rejected, pending, held back, unreadable or not handled. 2: nothing is booked, and all faults lie
-in the files; with --check, any fault. 4: an outcome is unknown, and its message has no answer yet: import again.")]
+in the files; with --check, any fault or doubt. 3: the journal is missing, or an upgrade has yet to give it every rule.
+4: an outcome is unknown, and its message has no answer yet: import again.")]
 pub(crate) struct ImportArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -58,34 +59,28 @@ pub(crate) struct ImportArgs {
     /// The journal
     #[arg(long, value_name = "NAME", required_unless_present = "check")]
     journal: Option<String>,
-    /// Makes what the files need and is missing: the journal, its currencies, an account for each bank, and the SETTLEMENT account
-    #[arg(long)]
-    init: bool,
     /// The clearing house's name in all messages: the participant of the SETTLEMENT account [default: the journal's, or TERCET]
     #[arg(long, value_name = "ID", value_parser = parse_system)]
     system: Option<String>,
     /// Whose inbox this is: a transaction is rejected unless it debits this participant, or one that it is a delegate of
     #[arg(long, value_name = "ID", value_parser = parse_system)]
     sender: Option<String>,
-    /// The files may debit any bank, as those of a mixed inbox do. A production journal needs this or --sender
+    /// The files may debit any bank, as those of a mixed inbox do. An import needs this or --sender
     #[arg(long, conflicts_with = "sender")]
     any_sender: bool,
-    /// Books a payment that is dated on a closed day on the next business day, while that is open; --init gives a new journal that rule
+    /// Books a payment that is dated on a closed day on the next business day, while that is open
     #[arg(long)]
     roll_late: bool,
     /// Books messages whose header says that they are tests
     #[arg(long)]
     allow_test: bool,
-    /// What the journal keeps of each transaction, for good [default: all of a message's, and of a row only the columns that are read]
+    /// What the journal keeps of each transaction, for good [default: all of a message's, and of a row the columns that are read and a hash of the others]
     #[arg(long, value_enum, value_name = "WHAT")]
     payload: Option<PayloadArg>,
-    /// Takes a changed row for the booked payment, with a warning, if import cannot tell whether its customers have changed. Without it, such
-    /// a row is pending
+    /// Takes a changed transaction for the booked payment, if import cannot tell whether its customers have changed. Without it, such a
+    /// transaction is pending
     #[arg(long)]
     assume_same_customers: bool,
-    /// Holds a CSV file back until NAME.done lies beside it, and any other file until it is readable or has that marker
-    #[arg(long)]
-    only_complete: bool,
     /// Books a transaction that cannot be told from a repetition: the one that the report names so, or all of a file. May be given several times
     #[arg(long, value_name = "FILE[#POSITION[@DIGEST]]")]
     not_repeated: Vec<String>,
@@ -117,23 +112,11 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
         PayloadArg::Hash => Payload::Hash,
         PayloadArg::None => Payload::None,
     });
-    let ImportArgs {
-        paths,
-        init,
-        system,
-        sender,
-        roll_late,
-        allow_test,
-        answers,
-        envelope,
-        only_complete,
-        not_repeated,
-        ..
-    } = args;
+    let ImportArgs { paths, system, sender, roll_late, allow_test, answers, envelope, not_repeated, .. } =
+        args;
     let table = args.table.options();
     let order = Order {
         paths,
-        init,
         system,
         sender,
         roll_late,
@@ -142,7 +125,6 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
         any_sender: args.any_sender,
         overrides: args.anyway.given()?,
         assumes_same_customers: args.assume_same_customers,
-        only_complete,
         not_repeated,
         answers,
         envelope,
@@ -150,7 +132,7 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
     };
     let import = Import::list(&Terminal, &order)?;
     let Some(journal) = args.journal.filter(|_| !args.check) else {
-        let (parts, refusals) = import.check(&Terminal, &mut Output::new("", args.json))?;
+        let (parts, refusals) = import.check(&mut Output::new("", args.json))?;
         if !args.json {
             print(&output::table_of(parts))?;
         }

@@ -2,13 +2,7 @@
 
 use std::path::Path;
 
-/// One argument, as a shell takes it.
-pub(crate) fn word(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:,=@+".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
+pub(crate) use tercet_clearing::text::shell_word as word;
 
 /// ` --certs DIR`, unless the environment names that directory.
 pub(crate) fn certs_flag(certs: Option<&Path>) -> String {

@@ -78,6 +78,7 @@ impl Builder {
             titles: Vec::new(),
             unread_columns: Vec::new(),
             title_figures: Vec::new(),
+            has_stale_others: false,
             others: wanted.iter().any(|one| one.column == OTHERS).then(|| Others::new(&header)),
         };
         let (extent, mut beside) = (extent(&header), Probe::default());
@@ -134,6 +135,18 @@ impl Builder {
 
     pub(super) fn warn(&mut self, warning: Warning) {
         self.table.warnings.push(warning);
+    }
+
+    /// Takes the lines and positions of the cells that may have old results. Returns whether a used column has one. A total does not
+    /// count, because it is only compared with its rows.
+    pub(super) fn take_stale(&mut self, cells: &[(u32, u32)]) -> bool {
+        let Table { lines, totals, has_stale_others, .. } = &mut self.table;
+        let mut in_rows = cells
+            .iter()
+            .filter(|(line, _)| lines.binary_search(line).is_ok() && totals.binary_search(line).is_err());
+        let is_used = |(_, at): &(u32, u32)| self.header.places.iter().flatten().any(|place| place.0 == *at);
+        *has_stale_others = !in_rows.clone().all(is_used);
+        in_rows.any(is_used)
     }
 
     /// Takes what the sheet does not show.

@@ -20,7 +20,7 @@ pub(super) struct Parts<'a> {
     indices: HashMap<String, usize>,
     /// Each sheet's part, by the sheet's name.
     sheets: HashMap<String, String>,
-    /// The writer leaves the formulas to whoever opens the file, so their saved results may be placeholders.
+    /// The writer leaves the formulas to whoever opens the file, so their saved results may be placeholders, or those of a template.
     pub(super) awaits_calculation: bool,
     /// Formulas are not even calculated when the file is saved.
     pub(super) is_manual: bool,

@@ -129,6 +129,12 @@ impl Payments {
         warnings
     }
 
+    /// Whether one of the [other cells](Self::others) has a formula whose result may be old.
+    #[must_use]
+    pub fn has_stale_others(&self) -> bool {
+        self.table.has_stale_others
+    }
+
     /// The cells of a line that no payment needs, as a JSON object by their headers. Empty: there are none, or they were not kept.
     #[must_use]
     pub fn others(&self, line: u32) -> &str {

@@ -39,6 +39,8 @@ pub struct Table {
     pub(super) titles: Vec<Option<String>>,
     pub(super) unread_columns: Vec<String>,
     pub(super) title_figures: Vec<u32>,
+    /// Whether a column that was not asked for has a formula whose result may be old.
+    pub(super) has_stale_others: bool,
     /// None: nobody has asked for them.
     pub(super) others: Option<Others>,
 }

@@ -136,7 +136,7 @@ fn read_sheet(book: &mut Workbook<'_>, sheet: &Sheet, mut builder: Builder) -> R
         }
         stop_if(line >= header_line)
     })?;
-    if book.is_manual() && details.layout.has_formulas {
+    if builder.take_stale(&book.stale) || book.is_manual() && details.layout.has_formulas {
         builder.warn(Warning::StaleFormulas);
     }
     builder.hide(details.layout);

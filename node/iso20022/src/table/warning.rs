@@ -89,7 +89,7 @@ impl fmt::Display for Warning {
                 "line {line}: the last row has no line end, so the file may be cut short, also within that row"
             ),
             Self::StaleFormulas => {
-                f.write_str("the workbook is calculated manually, so its formulas may have old results")
+                f.write_str("the workbook was saved without calculating its formulas, so they may have old results; open it in a spreadsheet, calculate and save it")
             }
             Self::FormulaText { line, column } => {
                 write!(f, "line {line}: {column} looks like a formula, but is text and is read as it stands")

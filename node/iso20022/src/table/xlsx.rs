@@ -20,6 +20,8 @@ type Padded = ((u32, u32), u8);
 pub(super) struct Workbook<'a> {
     cells: Xlsx<Cursor<&'a [u8]>>,
     parts: Parts<'a>,
+    /// The lines and positions of the results that the writer has left to be calculated again, in the sheet whose details were given.
+    pub(super) stale: Vec<(u32, u32)>,
 }
 
 pub(super) struct Sheet {
@@ -37,7 +39,11 @@ pub(super) struct Details {
 impl<'a> Workbook<'a> {
     pub(super) fn open(file: &'a [u8]) -> Result<Self, TableError> {
         package::check(file)?;
-        Ok(Self { cells: Xlsx::new(Cursor::new(file)).map_err(damaged)?, parts: Parts::open(file)? })
+        Ok(Self {
+            cells: Xlsx::new(Cursor::new(file)).map_err(damaged)?,
+            parts: Parts::open(file)?,
+            stale: Vec::new(),
+        })
     }
 
     pub(super) fn is_manual(&self) -> bool {
@@ -106,6 +112,9 @@ impl<'a> Workbook<'a> {
                 padded.binary_search_by_key(&cell.pos, |padded| padded.0).map_or(0, |found| padded[found].1);
             let is_formula = cell.formula.is_some();
             let is_result = is_formula || details.is_some_and(|details| details.layout.is_in_array(cell.pos));
+            if is_result && self.parts.awaits_calculation && details.is_some() {
+                self.stale.push((line, at));
+            }
             let value = match cell.value {
                 DataRef::Empty if is_formula => Value::Uncalculated,
                 DataRef::String(text) if repeats_formula(&text, cell.formula.as_ref()) => Value::Uncalculated,

@@ -193,6 +193,7 @@ fn a_payment_of_a_program_is_known_by_its_uetr_and_by_a_tx_id_only_with_payee_an
         ("u", ("u", "", "1002", 100), Kinship::Twin),
         ("u", ("u", "T1", "c", 100), Kinship::None),
         ("u", ("v", "T1", "a-1", 100), Kinship::Similar),
+        ("u", ("v", "T1", "a-1", 101), Kinship::None),
         ("u", ("", "T1", "a-1", 100), Kinship::Twin),
         ("", ("", "T1", "a-1", 101), Kinship::Similar),
         ("", ("", "T2", "a-1", 100), Kinship::None),

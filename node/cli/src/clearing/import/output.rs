@@ -1,10 +1,10 @@
 //! Prints what an import finds: a progress bar and warnings, and with `--json` a line for each transaction.
 
 use indicatif::ProgressBar;
-use tercet_clearing::Failure;
 use tercet_clearing::import::{CheckedPart, Finding, Listener};
+use tercet_clearing::{Failure, Notice};
 
-use crate::common::output::{Column, Lines, even_unread, progress_bytes, table, warn};
+use crate::common::output::{Column, Lines, even_unread, notify, progress_bytes, table};
 use crate::money::format_count;
 
 pub(super) struct Output<'a> {
@@ -32,8 +32,8 @@ impl Listener for Output<'_> {
         even_unread(lines.line(&line)).map_err(|failure| Failure::failed(failure.message))
     }
 
-    fn warn(&mut self, message: &str) {
-        self.bar.suspend(|| warn(message));
+    fn notify(&mut self, notice: Notice, message: &str) {
+        self.bar.suspend(|| notify(notice, message));
     }
 
     fn begin(&mut self, bytes: u64) {

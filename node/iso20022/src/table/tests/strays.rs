@@ -167,8 +167,6 @@ fn a_placeholder_is_no_result() {
         array[1] = "~0";
         assert_eq!(causes(refusal(with(calculation, array))), [(2, Cause::Uncalculated)]);
         assert_eq!(rows(with(calculation, changed(1, "~0"))), ["0 2026-01-05 A>B 500 CNY E"]);
-        let given = with(calculation, changed(5, "<c><f>Z1</f><v>5</v></c>"));
-        assert_eq!(warnings(&given, None).len(), usize::from(calculation.contains("manual")));
     }
     assert_eq!(rows(with("", changed(1, zero))), ["0 2026-01-05 A>B 500 CNY E"]);
     assert_eq!(causes(refusal(with("", changed(4, zero)))), [(2, Cause::ZeroResult)]);
@@ -178,6 +176,32 @@ fn a_placeholder_is_no_result() {
         warnings(CLEAN.replace("RIVER", "=UPPER(G2)").as_bytes(), None),
         ["line 2: to looks like a formula, but is text and is read as it stands"]
     );
+}
+
+#[test]
+fn a_result_that_is_to_be_calculated_on_opening_is_stale() {
+    let formula = "<c><f>G2-H2</f><v>9000</v></c>";
+    for (calculation, [amount, other, total], is_stale, has_stale_others) in [
+        (r#"fullCalcOnLoad="1""#, [formula, "~1", "~9000"], true, false),
+        (r#"fullCalcOnLoad="true""#, [formula, formula, "~9000"], true, true),
+        (r#"fullCalcOnLoad="1""#, ["~9000", formula, "~9000"], false, true),
+        (r#"fullCalcOnLoad="1""#, ["~9000", "~1", formula], false, false),
+        (r#"calcMode="manual" calcOnSave="0""#, [formula, "~1", "~9000"], true, false),
+        ("", [formula, formula, formula], false, false),
+    ] {
+        let rows = sheet(&format!("{HEADER},gross\n1,2026-01-05,A,B,{amount},CNY,{other}\nTotal,,,,{total}"));
+        let file = replaced(
+            parts("", &[(r#"name="A""#, &rows)]),
+            "</sheets>",
+            &format!("</sheets><calcPr {calculation}/>"),
+        );
+        let payments = read_payments(&file, &Options::default(), &[]).unwrap();
+        assert_eq!(
+            (payments.warnings(), payments.has_stale_others()),
+            (Vec::from_iter(is_stale.then_some(Warning::StaleFormulas)), has_stale_others),
+            "{calculation} {rows}"
+        );
+    }
 }
 
 #[test]
