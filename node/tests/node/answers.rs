@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, create_journal, payment, request, wait_for};
+use crate::support::{Cluster, SET_UP, create_journal, payment, request, wait_for};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
@@ -26,7 +26,7 @@ async fn whatever_was_taken_can_be_read_with_default_limits() {
     while let Some(message) = stream.message().await.expect("every message can be received") {
         read.extend(message.entries.into_iter().filter_map(|stored| stored.entry));
     }
-    assert_eq!(read, entries);
+    assert_eq!(read[usize::try_from(SET_UP).expect("few")..], entries);
     cluster.stop().await;
 }
 

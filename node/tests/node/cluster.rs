@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::{Cluster, create_journal, payment, request, wait_for};
+use crate::support::{Cluster, SET_UP, create_journal, make_journal, payment, request, wait_for};
 use futures::StreamExt;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
@@ -51,7 +51,7 @@ async fn the_first_leader_is_in_zone_a_and_every_node_serves() {
         let receipt = &response.receipts[0];
         assert_eq!(
             (receipt.seq, receipt.key.as_str(), receipt.replayed),
-            (at as u64 + 1, key.as_str(), false)
+            (SET_UP + at as u64 + 1, key.as_str(), false)
         );
         let zones = &receipt.attestation.as_ref().expect("an attestation").zones;
         assert!(zones.len() >= 2, "class city holds in two zones, the receipt says {zones:?}");
@@ -87,7 +87,7 @@ async fn a_key_makes_one_entry_whoever_is_asked() {
     match conflict {
         ClientError::Refused(refusal) => {
             assert_eq!(refusal.reason, Reason::KeyConflict);
-            assert_eq!(refusal.metadata.get("seq").map(String::as_str), Some("1"), "{refusal:?}");
+            assert_eq!(refusal.metadata.get("seq"), Some(&(SET_UP + 1).to_string()), "{refusal:?}");
         }
         other => panic!("{other:?}"),
     }
@@ -96,7 +96,7 @@ async fn a_key_makes_one_entry_whoever_is_asked() {
         client.append(request(vec![payment("once", 7), payment("two", 2)])).await.expect("replay and append");
     assert_eq!(
         mixed.receipts.iter().map(|r| (r.seq, r.replayed)).collect::<Vec<_>>(),
-        [(1, true), (2, false)]
+        [(SET_UP + 1, true), (SET_UP + 2, false)]
     );
     cluster.stop().await;
 }
@@ -124,7 +124,7 @@ async fn known_keys_of_several_requests_get_their_receipts_in_any_order() {
     for (entry, receipt) in again.iter().zip(&receipts) {
         assert_eq!(receipt.key, entry.key);
         let Some(first) = first.get(&receipt.key) else {
-            assert_eq!((receipt.key.as_str(), receipt.seq, receipt.replayed), ("new", 151, false));
+            assert_eq!((receipt.key.as_str(), receipt.seq, receipt.replayed), ("new", SET_UP + 151, false));
             continue;
         };
         assert!(receipt.replayed);
@@ -206,7 +206,7 @@ async fn bad_input_is_refused_and_names_the_field() {
         assert_eq!(reason_of(error), (reason, field.to_owned()));
     }
     let journal = client.get_journal("j", v1::Consistency::Linearizable).await.expect("the journal");
-    assert_eq!(journal.head.map(|head| head.seq), Some(0), "nothing of all that was appended");
+    assert_eq!(journal.head.map(|head| head.seq), Some(SET_UP), "nothing of all that was appended");
     cluster.stop().await;
 }
 
@@ -216,7 +216,7 @@ async fn a_tail_through_a_follower_follows() {
     let client = cluster.client_of(&cluster.follower().await);
     create_journal(&client).await;
     client.append(request(vec![payment("0", 1)])).await.expect("an append");
-    let tail = v1::TailRequest { journal: "j".into(), from_seq: 1, ..Default::default() };
+    let tail = v1::TailRequest { journal: "j".into(), from_seq: SET_UP + 1, ..Default::default() };
     let mut stream = client.tail(tail);
     let mut seen = Vec::new();
     for n in 1..=20_u32 {
@@ -226,7 +226,7 @@ async fn a_tail_through_a_follower_follows() {
             seen.push(next.expect("it goes on").expect("an entry").seq);
         }
     }
-    assert_eq!(seen, (1..=21).collect::<Vec<u64>>());
+    assert_eq!(seen, (SET_UP + 1..=SET_UP + 21).collect::<Vec<u64>>());
     cluster.stop().await;
 }
 
@@ -254,7 +254,7 @@ async fn a_stopped_cluster_comes_back_with_everything() {
         let client = cluster.client_of(name);
         let all = wait_for("all entries on every node", || async {
             let entries = entries_local(&client).await;
-            (entries.len() == 500).then_some(entries)
+            (entries.len() as u64 == SET_UP + 500).then_some(entries)
         })
         .await;
         assert_eq!(
@@ -301,17 +301,10 @@ async fn several_groups_keep_several_journals() {
     let client = cluster.client_of("c1");
     let mut groups = std::collections::BTreeSet::new();
     for n in 0..6 {
-        let wanted = v1::CreateJournalRequest {
-            name: format!("j{n}"),
-            currencies: vec![v1::Currency { code: "CZK".into(), digits: Some(2) }],
-            default_class: 0,
-            business_date: "2026-01-05".into(),
-            ..Default::default()
-        };
-        let journal = client.create_journal(wanted).await.expect("a journal");
+        let journal = make_journal(&client, &format!("j{n}"), v1::DurabilityClass::City).await;
         groups.insert(journal.group);
         let append = v1::AppendRequest { journal: format!("j{n}"), ..request(vec![payment("k", 1)]) };
-        assert_eq!(client.append(append).await.expect("an append").receipts[0].seq, 1);
+        assert_eq!(client.append(append).await.expect("an append").receipts[0].seq, SET_UP + 1);
     }
     assert_eq!(groups.len(), 3, "journals are spread over the groups");
     assert_eq!(client.list_journals(v1::Consistency::Linearizable).await.expect("journals").len(), 6);

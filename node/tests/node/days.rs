@@ -11,7 +11,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
 
-use crate::support::{Cluster, payment, request, wait_for};
+use crate::support::{Cluster, declare, payment, request, wait_for};
 
 /// A Friday, a Monday, and the two days after it.
 const DATES: [&str; 4] = ["2026-01-02", "2026-01-05", "2026-01-06", "2026-01-07"];
@@ -59,14 +59,20 @@ fn numbered(number: u32, kind: Kind, day: usize) -> v1::Entry {
 }
 
 /// The first date has three blocks and a late session that is closed. The second is frozen by the next cut-off. The last two are open.
-async fn fill(client: &Client, has_sessions: bool) -> Vec<v1::StoredEntry> {
-    let (days, late) =
-        if has_sessions { (v1::DaysRule::Sessions, v1::LateRule::Roll) } else { Default::default() };
+async fn fill(client: &Client) -> Vec<v1::StoredEntry> {
     let currencies = vec![v1::Currency { code: "CZK".into(), digits: None }];
-    let (name, business_date, days, late) = ("j".into(), DATES[0].into(), days.into(), late.into());
-    let wanted =
-        v1::CreateJournalRequest { name, currencies, business_date, days, late, ..Default::default() };
-    client.create_journal(wanted).await.expect("a journal");
+    let (name, business_date, late) = ("j".into(), DATES[0].into(), v1::LateRule::Roll.into());
+    let default_class = v1::DurabilityClass::City.into();
+    let wanted = v1::CreateJournalRequest {
+        name,
+        currencies,
+        default_class,
+        business_date,
+        late,
+        ..Default::default()
+    };
+    let journal = client.create_journal(wanted).await.expect("a journal");
+    declare(client, &journal, &["甲银行", "rare", "B0", "B1", "B2", "B3", "B4", "B5", "B6"]).await;
     let mut requests = vec![(0..2_300).map(|number| numbered(number, Kind::Payment, 0)).collect()];
     for (day, first) in [(0, 3_300), (1, 4_400), (2, 5_500)] {
         let mixed = |number: u32| match number % 3 {
@@ -90,11 +96,6 @@ async fn fill(client: &Client, has_sessions: bool) -> Vec<v1::StoredEntry> {
     }
     let all = client.read(v1::ReadRequest { journal: "j".into(), ..Default::default() });
     let mut all: Vec<v1::StoredEntry> = all.try_collect().await.expect("the entries");
-    let mut cuts = 0;
-    for stored in all.iter_mut().filter(|_| !has_sessions) {
-        stored.accounting_date = DATES[cuts].into();
-        cuts += usize::from(stored.entry.as_ref().is_some_and(|entry| entry.kind() == Kind::Cutoff));
-    }
     all.sort_by_key(|stored| (stored.accounting_date.clone(), stored.seq));
     all
 }
@@ -209,7 +210,7 @@ async fn check_look_ups(client: &Client, all: &[v1::StoredEntry]) {
 async fn days_are_sealed_alike_on_all_nodes_and_outlive_damage_to_their_files() {
     let mut cluster = Cluster::start().await;
     let client = cluster.client();
-    let all = fill(&client, true).await;
+    let all = fill(&client).await;
     let days = [check_day(&client, &all, DATES[0]).await, check_day(&client, &all, DATES[1]).await];
     assert_eq!((&days[0].sessions[..], &days[1].sessions[..]), (&[1, 3][..], &[2, 5][..]));
     assert_eq!(

@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{Cluster, create_journal, payment, request, wait_for};
+use crate::support::{Cluster, SET_UP, create_journal, payment, request, wait_for};
 use tercet_node::identity::{Drawn, Identity, IdentityError};
 use tercet_node::proof::{self, Proof, ProofFiles, ProofSink as _};
 use tercet_node::server::{Server, ServerError, open_parts};
@@ -323,7 +323,7 @@ async fn a_node_that_lost_its_log_does_not_take_part_and_nothing_acknowledged_is
     wait_for("all five are there", || async {
         let client = cluster.client_of("b1");
         let journal = client.get_journal("j", v1::Consistency::Linearizable).await.ok()?;
-        (journal.head?.seq == 8).then_some(())
+        (journal.head?.seq == SET_UP + 8).then_some(())
     })
     .await;
     tokio::time::timeout(Duration::from_secs(60), append(&cluster, 8..10, v1::DurabilityClass::City))

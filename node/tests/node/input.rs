@@ -3,7 +3,6 @@
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tercet_proto::reason::Reason;
-use tercet_proto::v1;
 
 use crate::support::{Cluster, create_journal, payment, request};
 
@@ -35,9 +34,13 @@ struct Journal {
 impl Journal {
     async fn create(cluster: &Cluster) -> Self {
         let endpoint = cluster.endpoint(&cluster.follower().await);
-        let made =
-            tercet(&endpoint, "journal create j --currency CZK --business-date 2026-01-05 --sessions").await;
+        let made = tercet(&endpoint, "journal create j --currency CZK --business-date 2026-01-05").await;
         assert_eq!(made.code, 0, "{made:?}");
+        for account in ["X", "Y"] {
+            let declared =
+                tercet(&endpoint, &format!("account declare {account} --role transit --journal j")).await;
+            assert_eq!(declared.code, 0, "{declared:?}");
+        }
         Self { endpoint, dir: tempfile::tempdir().expect("a directory") }
     }
 
@@ -96,16 +99,16 @@ async fn a_repeated_command_gives_its_first_answer_and_another_one_is_refused() 
         post["link"] = json!({ "relation": "POSTS", "key": hold, "contentHash": hash });
         post
     };
-    // Seq 7 to 10.
+    // Seq 10 to 13.
     let close =
         json!({ "key": "own", "kind": "SESSION", "businessDate": "2026-01-05", "session": { "number": 1 } });
     let own =
         json!([post("p1", "by-program", 4), post("p2", "by-program", 5), post("p3", "expiring", 4), close]);
     assert_eq!(journal.append(&own.to_string()).await.code, 0);
-    let mut first = vec![("hold post by-program", json!("8")), ("session close 1", json!("10"))];
+    let mut first = vec![("hold post by-program", json!("11")), ("session close 1", json!("13"))];
     for line in [
         "account declare A --role position --participant P --currency CZK --floor=-1.00",
-        "account declare B",
+        "account declare B --role internal",
         "account limit B --currency CZK --ceiling 5",
         "account freeze A",
         "hold post posted",
@@ -123,7 +126,7 @@ async fn a_repeated_command_gives_its_first_answer_and_another_one_is_refused() 
     let cutoff = json!({ "closing": "2026-01-08", "next": "2026-01-09" });
     let cutoff = json!({ "key": "mine", "kind": "CUTOFF", "businessDate": "2026-01-08", "cutoff": cutoff });
     assert_eq!(journal.append(&cutoff.to_string()).await.code, 0);
-    first.push(("day cut --closing 2026-01-08 --next 2026-01-09", json!("22")));
+    first.push(("day cut --closing 2026-01-08 --next 2026-01-09", json!("25")));
     for (line, seq) in first {
         assert_eq!(journal.receipt(line).await, (seq, true), "{line}");
     }
@@ -144,15 +147,15 @@ async fn a_repeated_command_gives_its_first_answer_and_another_one_is_refused() 
     ] {
         journal.assert_fails(line, code, reason).await;
     }
-    assert_eq!(journal.run("read").await.stdout.lines().count(), 22, "nothing was appended twice");
+    assert_eq!(journal.run("read").await.stdout.lines().count(), 25, "nothing was appended twice");
     // A change that another one has undone is made again.
     for line in ["account open A", "account freeze A"] {
         assert!(!journal.receipt(line).await.1, "{line}");
     }
     let declared = journal.run("account declare C --participant P").await;
-    assert!(declared.code == 0 && declared.stderr.contains("INTERNAL"), "{declared:?}");
+    assert!(declared.code == 2 && declared.stderr.contains("--role"), "{declared:?}");
     let padded = journal.append(&entry("k ", "PAYMENT", 1).to_string().replace("01-05", "01-09")).await;
-    assert!(padded.code == 0 && padded.stderr.contains(":1: key: \"k \" has U+0020"), "{padded:?}");
+    assert!(padded.code != 0 && padded.stderr.contains("\"k \" has U+0020"), "{padded:?}");
     cluster.stop().await;
 }
 
@@ -169,12 +172,7 @@ async fn one_of_several_spellings_in_flight_is_booked() {
             answers.iter().filter_map(|answer| Some(answer.as_ref().err()?.refusal()?.reason)).collect();
         assert_eq!(reasons, [Reason::KeyInvalid; 2], "{answers:?}");
     }
-    let endpoint = cluster.endpoint(&cluster.follower().await);
-    let create = "journal create strict --currency CZK --business-date 2026-01-05 --plain-names";
-    let created = tercet(&endpoint, create).await;
-    assert_eq!(created.code, 0, "{created:?}");
-    let odd = v1::AppendRequest { journal: "strict".into(), ..request(vec![payment("k ", 1)]) };
-    let refused = client.append(odd).await.expect_err("an odd key");
+    let refused = client.append(request(vec![payment("new ", 1)])).await.expect_err("an odd key");
     assert_eq!(refused.refusal().map(|refusal| refusal.reason), Some(Reason::KeyInvalid));
     cluster.stop().await;
 }

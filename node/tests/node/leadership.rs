@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::support::{Cluster, PATIENCE, create_journal, payment, request, wait_for};
+use crate::support::{Cluster, PATIENCE, SET_UP, create_journal, payment, request, wait_for};
 use tercet_proto::topology::{GroupSettings, Topology};
 use tercet_proto::v1;
 
@@ -172,6 +172,6 @@ async fn leadership_moves_under_load_and_no_caller_gets_an_error() {
     let journal =
         cluster.client().get_journal("j", v1::Consistency::Linearizable).await.expect("the journal");
     let head = journal.head.map_or(0, |head| head.seq);
-    assert_eq!(head, acknowledged.load(Ordering::Relaxed), "every entry is there once");
+    assert_eq!(head, SET_UP + acknowledged.load(Ordering::Relaxed), "every entry is there once");
     cluster.stop().await;
 }

@@ -5,6 +5,7 @@ mod clocks;
 mod cluster;
 mod compat;
 mod days;
+mod defaults;
 mod fuzz;
 mod golden;
 mod identity;

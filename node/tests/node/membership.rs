@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{Cluster, create_journal, payment, request, topology, wait_for};
+use crate::support::{Cluster, SET_UP, create_journal, payment, request, topology, wait_for};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::topology::{GroupSettings, Node, Role, Topology};
@@ -79,10 +79,10 @@ async fn append(cluster: &Cluster, keys: std::ops::Range<u32>) {
     }
 }
 
-/// How many entries of the journal a node holds itself.
+/// How many payments of the journal a node holds itself.
 async fn held_by(cluster: &Cluster, node: &str) -> Option<u64> {
     let journal = cluster.client_of(node).get_journal("j", v1::Consistency::Local).await.ok()?;
-    Some(journal.head?.seq)
+    journal.head?.seq.checked_sub(SET_UP)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

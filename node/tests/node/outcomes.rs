@@ -5,9 +5,9 @@ use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
-use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::entry::Kind;
 
-use crate::support::{Cluster, create_journal, payment, request, wait_for};
+use crate::support::{Cluster, create_journal, payment, request};
 
 fn pair(first: &str, second: &str) -> v1::AppendRequest {
     request(vec![payment(first, 710), payment(second, 100)])
@@ -86,10 +86,6 @@ async fn a_settled_outcome_is_final_for_the_whole_request() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     create_journal(&client).await;
-    let rules = v1::Amendment { unique_references: true, ..Default::default() };
-    let body = Some(Body::Amendment(Box::new(rules)));
-    let amend = request(vec![v1::Entry { body, ..without_postings("rules", Kind::Amendment) }]);
-    wait_for("level 4", || async { client.append(amend.clone()).await.ok() }).await;
     Box::pin(unbooked_requests_are_given_up(&client)).await;
     Box::pin(only_receipts_mean_booked(&client)).await;
     Box::pin(a_duplicate_stays_refused_when_its_hold_is_voided(&client)).await;

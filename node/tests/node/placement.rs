@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, PATIENCE, payment, request, wait_for};
+use crate::support::{Cluster, PATIENCE, SET_UP, make_journal, payment, request, wait_for};
 use futures::StreamExt;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
@@ -12,17 +12,6 @@ use tercet_proto::v1::{self, DurabilityClass};
 
 /// Every answer about a class that cannot be reached comes within this, on a busy machine, too: the node's own bound is 5 s.
 const BOUNDED: Duration = Duration::from_secs(20);
-
-async fn make_journal(client: &Client, name: &str, class: DurabilityClass) {
-    let wanted = v1::CreateJournalRequest {
-        name: name.into(),
-        currencies: vec![v1::Currency { code: "CZK".into(), digits: Some(2) }],
-        default_class: class.into(),
-        business_date: "2026-01-05".into(),
-        ..Default::default()
-    };
-    client.create_journal(wanted).await.expect("a journal");
-}
 
 fn to(journal: &str, key: &str) -> v1::AppendRequest {
     v1::AppendRequest { journal: journal.into(), ..request(vec![payment(key, 10)]) }
@@ -46,7 +35,7 @@ async fn keys_of(client: &Client, journal: &str) -> Vec<String> {
     while let Some(entry) = entries.next().await {
         keys.push(entry.expect("an entry").entry.expect("what the client supplied").key);
     }
-    keys
+    keys.split_off(usize::try_from(SET_UP).expect("few"))
 }
 
 /// Sends it once, to whoever leads now.
@@ -99,7 +88,7 @@ async fn geo_is_refused_without_the_remote_city_and_goes_on_at_once_when_it_is_b
     assert!(keys_of(&client, "g").await.starts_with(&acknowledged));
     let by = Some(v1::get_entry_request::By::Key("before3".into()));
     let wanted = v1::GetEntryRequest { journal: "g".into(), by, consistency: 0 };
-    assert_eq!(client.get_entry(wanted).await.expect("an older entry").seq, 4);
+    assert_eq!(client.get_entry(wanted).await.expect("an older entry").seq, SET_UP + 4);
     // Balances show what was acknowledged and nothing that waits: entries of 10 each.
     let balances = client.balances("g", None).await.expect("balances");
     let credit = balances.iter().find(|row| row.account == "BANK-B").expect("a balance");
@@ -121,8 +110,39 @@ async fn geo_is_refused_without_the_remote_city_and_goes_on_at_once_when_it_is_b
     let replayed = append(&client, "g", "before0").await;
     assert_eq!(
         (replayed.seq, replayed.replayed, attestation(&replayed)),
-        (1, true, (DurabilityClass::Geo, false, true))
+        (SET_UP + 1, true, (DurabilityClass::Geo, false, true))
     );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_raised_class_holds_for_later_entries_and_hides_no_earlier_one() {
+    let mut cluster = Cluster::start().await;
+    let client = cluster.client();
+    make_journal(&client, "j", DurabilityClass::City).await;
+    cluster.stop_node("c1").await;
+    append(&client, "j", "city").await;
+    let raise = v1::Amendment { default_class: DurabilityClass::Geo.into(), ..Default::default() };
+    let amendment = v1::Entry {
+        kind: v1::entry::Kind::Amendment.into(),
+        postings: Vec::new(),
+        body: Some(v1::entry::Body::Amendment(Box::new(raise))),
+        ..payment("raise", 1)
+    };
+    client.append(request(vec![amendment])).await.expect("it has class city itself");
+    wait_for("the leader knows that the remote city is away", || async {
+        let status = cluster.status_of(&cluster.leader().await).await?;
+        status.groups.first()?.classes.iter().any(|class| class.refused).then_some(())
+    })
+    .await;
+    once(&cluster, "j", "refused").await.expect_err("the remote city is away");
+    let leader = cluster.leader().await;
+    cluster.stop_node(&leader).await;
+    assert_eq!(keys_of(&client, "j").await, ["city", "raise"]);
+    let balances = client.balances("j", Some("BANK-B")).await.expect("balances");
+    assert_eq!(balances[0].balance, "10");
+    cluster.start_node("c1").await;
+    assert_eq!(attestation(&append(&client, "j", "geo").await), (DurabilityClass::Geo, false, true));
     cluster.stop().await;
 }
 
@@ -307,6 +327,8 @@ fn inspect(dir: &std::path::Path) -> (Option<u64>, Vec<u64>) {
 /// Both zones of the city are lost: the remote node's own directory says what is there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_remote_node_can_prove_what_it_holds() {
+    // The rules, the accounts, and the payments.
+    const REQUESTS: usize = 2 + 20;
     let mut cluster = Cluster::start().await;
     let client = cluster.client();
     make_journal(&client, "g", DurabilityClass::Geo).await;
@@ -317,7 +339,7 @@ async fn the_remote_node_can_prove_what_it_holds() {
     let dir = cluster.config("c1").data_dir;
     wait_for("a proof of everything that was acknowledged as geo", || async {
         let (proven, indexes) = inspect(&dir);
-        (indexes.len() == 20 && proven >= indexes.iter().max().copied()).then_some(())
+        (indexes.len() == REQUESTS && proven >= indexes.iter().max().copied()).then_some(())
     })
     .await;
     // A lost city says nothing more to the remote node. One that is stopped on purpose does: it hands leadership from node to node, and a
@@ -326,7 +348,7 @@ async fn the_remote_node_can_prove_what_it_holds() {
         cluster.stop_node(name).await;
     }
     let (proven, indexes) = inspect(&dir);
-    assert_eq!(indexes.len(), 20, "all of them are in the remote node's log");
+    assert_eq!(indexes.len(), REQUESTS, "all of them are in the remote node's log");
     assert!(indexes.iter().all(|index| Some(*index) <= proven), "{indexes:?}, proven through {proven:?}");
     let proof = tercet_node::proof::read(&dir, 0).expect("readable").expect("a proof");
     assert!(proof.flushed >= proof.geo_acked && proof.term >= 1 && proof.echoed_index >= 1, "{proof:?}");

@@ -5,7 +5,7 @@
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::support::{Cluster, create_journal, payment, request, topology, wait_for};
+use crate::support::{Cluster, SET_UP, create_journal, payment, request, topology, wait_for};
 use tercet_proto::v1;
 use tercet_storage::format::{BLOCK_BYTES, Kind};
 use tercet_storage::inspect::{BatchInfo, InspectReport, inspect};
@@ -207,9 +207,9 @@ async fn a_leader_that_meets_rot_in_a_read_hands_over_and_is_repaired() {
     // A payment, not one of the cluster's own records: those are read by nobody.
     let payment = find_larger(&log, Kind::Entry, PAYLOAD_BYTES, |batch| sealed(&log, batch, 20));
     flip(&cluster.log_dir(&leader), payment.0);
-    let wanted = |seq, consistency: v1::Consistency| v1::GetEntryRequest {
+    let wanted = |seq: u64, consistency: v1::Consistency| v1::GetEntryRequest {
         journal: "j".into(),
-        by: Some(v1::get_entry_request::By::Seq(seq)),
+        by: Some(v1::get_entry_request::By::Seq(SET_UP + seq)),
         consistency: consistency.into(),
     };
     let mut raw =

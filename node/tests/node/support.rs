@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tercet_node::level::SPOKEN;
 use tercet_node::server::{Server, ServerConfig};
 use tercet_proto::client::{Client, ClientOptions};
+use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_proto::v1;
 
@@ -197,14 +198,46 @@ pub fn request(entries: Vec<v1::Entry>) -> v1::AppendRequest {
     v1::AppendRequest { journal: "j".into(), entries, ..Default::default() }
 }
 
-/// Makes journal `j`.
-pub async fn create_journal(client: &Client) -> v1::Journal {
+/// How many entries [`make_journal`] appends: the journal's rules, and two accounts.
+pub const SET_UP: u64 = 3;
+
+/// Declares wallets without a floor in CZK.
+pub async fn declare(client: &Client, journal: &v1::Journal, accounts: &[&str]) {
+    let declaration = |account: &&str| {
+        let limits = vec![v1::Limit { currency: "CZK".into(), floor: Some(NO_FLOOR), ceiling: None }];
+        let role = v1::account_rule::Role::Customer.into();
+        let rule = v1::AccountRule { account: (*account).into(), role, limits, ..Default::default() };
+        v1::Entry {
+            key: format!("declare-{account}"),
+            kind: v1::entry::Kind::Account.into(),
+            business_date: journal.business_date.clone(),
+            body: Some(v1::entry::Body::Account(Box::new(rule))),
+            ..Default::default()
+        }
+    };
+    let declared = v1::AppendRequest {
+        journal: journal.name.clone(),
+        ..request(accounts.iter().map(declaration).collect())
+    };
+    client.append(declared).await.expect("the accounts are declared");
+}
+
+/// Makes a journal without sessions, with the accounts of [`payment`].
+pub async fn make_journal(client: &Client, name: &str, class: v1::DurabilityClass) -> v1::Journal {
     let wanted = v1::CreateJournalRequest {
-        name: "j".into(),
+        name: name.into(),
         currencies: vec![v1::Currency { code: "CZK".into(), digits: Some(2) }],
-        default_class: v1::DurabilityClass::City.into(),
+        default_class: class.into(),
         business_date: "2026-01-05".into(),
+        days: v1::DaysRule::Labels.into(),
         ..Default::default()
     };
-    client.create_journal(wanted).await.expect("a journal")
+    let journal = client.create_journal(wanted).await.expect("a journal");
+    declare(client, &journal, &["甲银行", "BANK-B"]).await;
+    journal
+}
+
+/// Makes journal `j`, of class `city`.
+pub async fn create_journal(client: &Client) -> v1::Journal {
+    make_journal(client, "j", v1::DurabilityClass::City).await
 }

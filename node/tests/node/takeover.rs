@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{Cluster, create_journal, payment, request, topology, wait_for};
+use crate::support::{Cluster, SET_UP, create_journal, payment, request, topology, wait_for};
 use prost::Message as _;
 use tercet_node::data_dir::unhex;
 use tercet_node::epoch::{Epoch, Record, Standing, State, Survivor};
@@ -79,7 +79,7 @@ async fn a_node_leads_alone_after_a_vote_and_a_membership_were_written_behind_it
         .await;
         assert!(group.term > term, "nobody leads the term of the takeover itself: {group:?}");
         assert_eq!(group.voter_ids, [REMOTE]);
-        assert_eq!(group.entries, 20);
+        assert_eq!(group.entries, SET_UP + 20);
         cluster.stop_node("c1").await;
     }
     cluster.stop().await;
@@ -124,7 +124,7 @@ async fn the_remote_site_goes_on_alone_and_fences_the_city() {
     let attested = receipt.attestation.clone().expect("an attestation");
     assert!(attested.alone && attested.degraded && attested.zones == ["c"], "{attested:?}");
     assert_eq!(attested.durability_class(), v1::DurabilityClass::Unspecified, "neither city nor geo");
-    assert_eq!(receipt.seq, 21, "every acknowledged entry of class geo is there");
+    assert_eq!(receipt.seq, SET_UP + 21, "every acknowledged entry of class geo is there");
 
     for restart in [false, true] {
         for name in city {
@@ -150,7 +150,7 @@ async fn the_remote_site_goes_on_alone_and_fences_the_city() {
             let following =
                 Client::connect(vec![cluster.endpoint(name)], ClientOptions::default()).expect("a client");
             let journal = following.get_journal("j", v1::Consistency::Linearizable).await.expect("at c1");
-            assert_eq!(journal.head.map(|head| head.seq), Some(21));
+            assert_eq!(journal.head.map(|head| head.seq), Some(SET_UP + 21));
             assert!(told.expect_err("fenced").to_string().contains("FENCED"));
         }
     }
@@ -158,7 +158,7 @@ async fn the_remote_site_goes_on_alone_and_fences_the_city() {
     cluster.start_node("c1").await;
     let remote = cluster.client_of("c1");
     let head = remote.get_journal("j", v1::Consistency::Linearizable).await.expect("it leads again").head;
-    assert_eq!(head.map(|head| head.seq), Some(21));
+    assert_eq!(head.map(|head| head.seq), Some(SET_UP + 21));
     cluster.stop().await;
 }
 
@@ -200,7 +200,7 @@ async fn two_that_are_left_agree_on_one_record() {
         }
         let entry = request(vec![payment(&format!("alone-{restart}"), 1)]);
         let receipt = &cluster.client().append(entry).await.expect("an append").receipts[0];
-        assert_eq!(receipt.seq, 21 + u64::from(restart));
+        assert_eq!(receipt.seq, SET_UP + 21 + u64::from(restart));
         let attested = receipt.attestation.clone().expect("an attestation");
         assert!(attested.alone && attested.zones == ["c"], "{attested:?}");
         for name in left {
@@ -237,7 +237,7 @@ async fn two_that_are_left_agree_on_one_record() {
     });
     assert_eq!(confirmed.await.epoch, 4);
     let receipt = &remote.append(request(vec![payment("last", 1)])).await.expect("an append").receipts[0];
-    assert_eq!(receipt.seq, 23);
+    assert_eq!(receipt.seq, SET_UP + 23);
     cluster.start_node("b2").await;
     wait_for("b2 is fenced", || async {
         cluster.status_of("b2").await.filter(|status| status.standing == "fenced").map(drop)

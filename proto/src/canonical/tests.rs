@@ -479,8 +479,10 @@ fn create_request() -> v1::CreateJournalRequest {
             Currency { code: "JPY".into(), digits: Some(0) },
             Currency { code: "CZK".into(), digits: Some(2) },
         ],
-        default_class: DurabilityClass::Unspecified.into(),
+        default_class: DurabilityClass::City.into(),
         business_date: "2026-03-02".into(),
+        accounts: v1::AccountsRule::Free.into(),
+        days: v1::DaysRule::Labels.into(),
         ..Default::default()
     }
 }

@@ -208,6 +208,8 @@ fn journal(name: &str, class: v1::DurabilityClass) -> v1::CreateJournalRequest {
         currencies: vec![v1::Currency { code: "CZK".into(), digits: Some(2) }],
         default_class: class.into(),
         business_date: "2026-01-05".into(),
+        accounts: v1::AccountsRule::Free.into(),
+        days: v1::DaysRule::Labels.into(),
         ..Default::default()
     }
 }
@@ -258,11 +260,16 @@ impl Bed {
     async fn leading(degrade_after: Duration) -> Self {
         let bed = Self::new(degrade_after).await;
         bed.lead().await;
-        let settings = JournalSettings::from_request(&journal("j", v1::DurabilityClass::City));
-        let create = PreparedCommand::new(&Command::CreateJournal(settings.expect("settings")));
-        let made = bed.group.propose(Arc::new(create.expect("a command"))).await;
-        assert!(matches!(made, crate::raft::proposer::Proposed::Done { .. }), "{made:?}");
+        bed.create("j", v1::DurabilityClass::City).await;
         bed
+    }
+
+    /// Proposes a journal without any rule, because this cluster is never formed.
+    async fn create(&self, name: &str, class: v1::DurabilityClass) {
+        let settings = JournalSettings::from_request(&journal(name, class));
+        let create = PreparedCommand::new(&Command::CreateJournal(settings.expect("settings")));
+        let made = self.group.propose(Arc::new(create.expect("a command"))).await;
+        assert!(matches!(made, crate::raft::proposer::Proposed::Done { .. }), "{made:?}");
     }
 
     async fn lead(&self) {
@@ -430,8 +437,7 @@ async fn a_payment_that_exceeds_the_budget_is_refused_alone_and_before_it_is_pro
     let bed = Bed::new(PATIENCE).await;
     bed.others.has_remote.store(true, Ordering::Relaxed);
     bed.lead().await;
-    let wanted = journal("j", v1::DurabilityClass::City);
-    append::create_journal(&bed.replica, &bed.forwards, Caller::default(), wanted).await.expect("a journal");
+    bed.create("j", v1::DurabilityClass::City).await;
     // It is placed, so it costs nothing. But the log does not say so yet.
     bed.pay(&[("before", 60)]).await.expect("a receipt");
 
@@ -488,9 +494,7 @@ async fn a_cut_off_is_shown_only_when_it_is_placed() {
     let bed = Bed::new(PATIENCE).await;
     bed.others.has_remote.store(true, Ordering::Relaxed);
     bed.lead().await;
-    let wanted = journal("g", v1::DurabilityClass::Geo);
-    let created = append::create_journal(&bed.replica, &bed.forwards, Caller::default(), wanted).await;
-    assert_eq!(created.expect("a journal").business_date, "2026-01-05");
+    bed.create("g", v1::DurabilityClass::Geo).await;
 
     bed.others.has_remote.store(false, Ordering::Relaxed);
     let cutoff = v1::Cutoff { closing: "2026-01-05".into(), next: "2026-01-06".into(), session: 0 };

@@ -13,34 +13,51 @@ use tercet_proto::v1::{AccountRule, Amendment, AppendRequest, Condition, Currenc
 use super::clearing_rules::{control, send};
 use super::support::{Replica, payment, request, settings};
 use crate::doubts::{Ending, Finding, Waiver};
-use crate::ledger::{Command, NamesInFlight, PreparedCommand, Screened};
+use crate::ledger::{Command, NamesInFlight, Outcome, PreparedCommand, Screened};
 
-const BOOKED: Option<Reason> = None;
-const BEYOND_FLOOR: Option<Reason> = Some(Reason::LimitExceeded);
-const RULES: JournalRules = JournalRules { declared_accounts: true, rolls_late: false, has_sessions: true };
+pub(super) const BOOKED: Option<Reason> = None;
+pub(super) const BEYOND_FLOOR: Option<Reason> = Some(Reason::LimitExceeded);
+pub(super) const RULES: JournalRules =
+    JournalRules { declared_accounts: true, rolls_late: false, has_sessions: true };
 
 /// A journal in which SENDER and B have a floor of -100 in both currencies.
-struct House {
-    replica: Replica,
+pub(super) struct House {
+    pub(super) replica: Replica,
     after_request: fn(&mut Replica),
 }
 
 impl House {
-    fn send(&mut self, request: &AppendRequest) -> Option<Reason> {
+    pub(super) fn send(&mut self, request: &AppendRequest) -> Option<Reason> {
         let refused = send(&mut self.replica, request, None);
         (self.after_request)(&mut self.replica);
         refused
     }
 
+    /// As [`House::append`], by somebody who is no clearing operator.
+    pub(super) fn append_as_writer(&mut self, entry: Entry) -> Option<Reason> {
+        let mut builder = self.replica.builder();
+        builder.push_prepared(&PreparedCommand::append(&self.request(entry)).unwrap().by_writer().unwrap());
+        let outcome = self.replica.apply(Some(builder.finish())).pop();
+        (self.after_request)(&mut self.replica);
+        if let Some(Outcome::Refused(refusal)) = outcome { Some(refusal.reason) } else { None }
+    }
+
+    /// Appends each entry, and compares what becomes of it.
+    pub(super) fn expect(&mut self, steps: impl IntoIterator<Item = (Entry, Option<Reason>)>) {
+        for (at, (entry, expected)) in steps.into_iter().enumerate() {
+            assert_eq!(self.append(entry), expected, "step {at}");
+        }
+    }
+
     /// An entry without a key gets a new one.
-    fn request(&self, mut entry: Entry) -> AppendRequest {
+    pub(super) fn request(&self, mut entry: Entry) -> AppendRequest {
         if entry.key.is_empty() {
             entry.key = format!("k{}", self.replica.log.len());
         }
         request("j", vec![entry])
     }
 
-    fn append(&mut self, entry: Entry) -> Option<Reason> {
+    pub(super) fn append(&mut self, entry: Entry) -> Option<Reason> {
         self.send(&self.request(entry))
     }
 
@@ -64,7 +81,7 @@ fn restore(replica: &mut Replica) {
     replica.restart();
 }
 
-fn play(rules: JournalRules, story: impl Fn(&mut House)) {
+pub(super) fn play(rules: JournalRules, story: impl Fn(&mut House)) {
     let ways: [fn(&mut Replica); 3] = [|_| {}, Replica::restart, restore];
     let digests = ways.map(|after_request| {
         let mut house = House { replica: Replica::new(), after_request };
@@ -81,39 +98,39 @@ fn play(rules: JournalRules, story: impl Fn(&mut House)) {
     assert!(digests.iter().all(|digest| *digest == digests[0]), "{digests:?}");
 }
 
-fn amend(amendment: Amendment) -> Entry {
+pub(super) fn amend(amendment: Amendment) -> Entry {
     control("", Kind::Amendment, Body::Amendment(Box::new(amendment)))
 }
 
-fn production() -> Entry {
+pub(super) fn production() -> Entry {
     amend(Amendment { production: true, ..Default::default() })
 }
 
-fn account(name: &str, rule: AccountRule) -> Entry {
+pub(super) fn account(name: &str, rule: AccountRule) -> Entry {
     control("", Kind::Account, Body::Account(Box::new(AccountRule { account: name.into(), ..rule })))
 }
 
-fn bank(name: &str) -> Entry {
+pub(super) fn bank(name: &str) -> Entry {
     account(name, AccountRule { participant: name.into(), role: Role::Position.into(), ..Default::default() })
 }
 
-fn floor(name: &str, currency: &str, floor: Option<i64>) -> Entry {
+pub(super) fn floor(name: &str, currency: &str, floor: Option<i64>) -> Entry {
     let limits = vec![Limit { currency: currency.into(), floor, ceiling: None }];
     account(name, AccountRule { limits, ..Default::default() })
 }
 
-fn status(name: &str, status: Status) -> Entry {
+pub(super) fn status(name: &str, status: Status) -> Entry {
     account(name, AccountRule { status: status.into(), ..Default::default() })
 }
 
-fn pay(from: &str, to: &str, amount: i64, currency: &str) -> Entry {
+pub(super) fn pay(from: &str, to: &str, amount: i64, currency: &str) -> Entry {
     let mut entry = payment("", to, amount);
     entry.postings[0].account = from.into();
     entry.postings.iter_mut().for_each(|posting| posting.currency = currency.into());
     entry
 }
 
-fn note(key: &str) -> Entry {
+pub(super) fn note(key: &str) -> Entry {
     Entry { kind: Kind::Note.into(), postings: Vec::new(), ..payment(key, "B", 1) }
 }
 
@@ -191,9 +208,7 @@ fn no_bank_pays_without_a_floor() {
             (account("deposits", internal), BOOKED),
             (pay("deposits", "fund", 1_000, "CZK"), BOOKED),
         ];
-        for (at, (entry, expected)) in steps.into_iter().enumerate() {
-            assert_eq!(house.append(entry), expected, "step {at}");
-        }
+        house.expect(steps);
     });
 }
 
