@@ -153,13 +153,13 @@ client_pages() {
     local language quick=(-XX:TieredStopAtLevel=1)
     for language in python java go; do
         blocks_of "$language" first > "$scratch/first.$language"
-        [ "$(wc -l < "$scratch/first.$language")" -le 10 ] || fail "the first payment in $language has more than ten lines"
+        [ "$(wc -l < "$scratch/first.$language")" -le 13 ] || fail "the first payment in $language has more than 13 lines"
     done
-    prints "1 False" "$python" "$scratch/first.python"
+    prints "4 False" "$python" "$scratch/first.python"
     { cat "$scratch/first.python"; blocks_of python others; } > "$scratch/page.py"
-    prints $'1 True\norder-1 1:*' "$python" "$scratch/page.py"
+    prints $'4 True\ntercet-rules 1:*' "$python" "$scratch/page.py"
 
-    prints "1 false" "$clients/java/run" "${quick[@]}" "$scratch/first.java"
+    prints "4 false" "$clients/java/run" "${quick[@]}" "$scratch/first.java"
     {
         echo 'import tercet.v1.LedgerOuterClass.*;'
         head -n -3 "$scratch/first.java"
@@ -167,11 +167,11 @@ client_pages() {
         blocks_of java others
         tail -n 3 "$scratch/first.java"
     } > "$scratch/Page.java"
-    prints $'1 true\nnot booked: KEY_CONFLICT *\norder-1 1:*' "$clients/java/run" "${quick[@]}" "$scratch/Page.java"
+    prints $'4 true\nnot booked: KEY_CONFLICT *\ntercet-rules 1:*' "$clients/java/run" "${quick[@]}" "$scratch/Page.java"
 
     "$clients/go/build" "$scratch/first.go"
-    prints "1 false" "$clients/go/target/bin/first"
-    prints "1 true" "$clients/go/target/bin/first"
+    prints "4 false" "$clients/go/target/bin/first"
+    prints "4 true" "$clients/go/target/bin/first"
     echo "the three pages run"
 }
 
@@ -195,14 +195,14 @@ client_recipes() {
 client_examples() {
     local copied nodes java=("$clients/java/run" -XX:TieredStopAtLevel=1)
     nodes=$(client_address 5),$(client_address 1)
-    for copied in 12 0; do
+    for copied in 13 0; do
         "$python" "$clients/python/examples/clearing.py" "$nodes" | diff "$clients/clearing.expected" -
         "${java[@]}" "$clients/java/examples/Clearing.java" "$nodes" | diff "$clients/clearing.expected" -
         "$clients/go/target/bin/clearing" "$nodes" | diff "$clients/go/clearing.expected" -
         "$python" "$clients/python/examples/settle.py" "$nodes" | diff "$clients/settle.expected" -
         "${java[@]}" "$clients/java/examples/Settle.java" "$nodes" | diff "$clients/settle.expected" -
         "$clients/go/target/bin/settle" "$nodes" | diff "$clients/settle.expected" -
-        CLASSPATH=/usr/share/java/h2.jar prints "copied $copied entries, up to 12" \
+        CLASSPATH=/usr/share/java/h2.jar prints "copied $copied entries, up to 13" \
             "${java[@]}" "$clients/java/examples/Consumer.java" "jdbc:h2:$scratch/consumer" clearing-java "$nodes"
     done
     echo "the examples run"

@@ -1,7 +1,7 @@
 """A client in another language, as a new user would write it: grpcio and server reflection, nothing of Tercet's.
 
 usage: python_client.py HOST:PORT   (any node; use a follower)
-Creates a journal, appends, repeats, reads, tails, and sends one bad request. Exits 0 when all is as documented.
+Creates a journal, declares two banks, appends, repeats, reads, tails, and sends one bad request. Exits 0 when all is as documented.
 """
 
 import sys
@@ -43,7 +43,12 @@ def main(endpoint: str) -> None:
     create = message("CreateJournalRequest")(name=journal, business_date="2026-01-05")
     create.currencies.add(code="CNY", digits=2)
     made = call("CreateJournal", create)
-    assert made.head.seq == 0 and len(made.head.chain_hash) == 32, made
+    assert made.all_rules_from == 1 and len(made.head.chain_hash) == 32, made
+    banks = message("AppendRequest")(journal=journal)
+    for bank in ("工商银行", "BANK-B"):
+        rule = {"account": bank, "participant": bank, "role": "POSITION", "limits": [{"currency": "CNY", "floor": -500_000}]}
+        banks.entries.add(key=f"declare-{bank}", kind="ACCOUNT", business_date="2026-01-05", account=rule)
+    first = call("Append", banks).receipts[-1].seq + 1
 
     def append_request(key, debit, credit):
         request = message("AppendRequest")(journal=journal)
@@ -55,7 +60,7 @@ def main(endpoint: str) -> None:
     seen, tailing = [], threading.Event()
 
     def tail():
-        stream = call("Tail", message("TailRequest")(journal=journal, from_seq=1), timeout=60)
+        stream = call("Tail", message("TailRequest")(journal=journal, from_seq=first), timeout=60)
         tailing.set()
         for response in stream:
             seen.extend(entry.seq for entry in response.entries)
@@ -68,15 +73,15 @@ def main(endpoint: str) -> None:
     tailing.wait(20)
     for n in range(10):
         receipt = call("Append", append_request(f"k{n}", 100 + n, 100 + n)).receipts[0]
-        assert receipt.seq == n + 1 and not receipt.replayed, receipt
+        assert receipt.seq == first + n and not receipt.replayed, receipt
     again = call("Append", append_request("k3", 103, 103)).receipts[0]
-    assert again.seq == 4 and again.replayed, again
+    assert again.seq == first + 3 and again.replayed, again
 
-    read = [e for r in call("Read", message("ReadRequest")(journal=journal)) for e in r.entries]
-    assert [e.seq for e in read] == list(range(1, 11)), read
+    read = [e for r in call("Read", message("ReadRequest")(journal=journal, from_seq=first)) for e in r.entries]
+    assert [e.seq for e in read] == list(range(first, first + 10)), read
     assert read[3].entry.key == "k3" and read[3].entry_hash == again.entry_hash
     tailer.join(30)
-    assert seen == list(range(1, 11)), seen
+    assert seen == list(range(first, first + 10)), seen
 
     try:
         call("Append", append_request("bad", 5, 6))

@@ -161,7 +161,7 @@ def trial(dir):
         job += ["--certs", cluster.pki.dir / "svc-trial", "--journals", ",".join(JOURNALS)]
         savepoints = ["--savepointPath", (dir / "savepoints").as_uri()]
         for name in JOURNALS:
-            eventually(lambda name=name: remote.client.create_journal(name))
+            eventually(lambda name=name: remote.client.create_journal(name, accounts=BANKS))
             other_kinds(remote.client, name)
         flink.start("jobmanager", "taskmanager")
         paying = thread.submit(pay_until, enough, cluster)

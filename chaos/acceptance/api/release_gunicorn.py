@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import Cluster, eventually, wait_for
+from kit import DAY, Cluster, eventually, wait_for
 from kit.web import fetch
 
 SERVERS = {
@@ -74,10 +74,8 @@ def pay_through_a_death(cluster, name, port):
 def trial(dir):
     with Cluster(dir) as cluster:
         client = cluster.leader().client
-        client.create_journal("j")
-        client.append("j", ["first"])
-        date = client.read("j")[0].entry.business_date
-        env = {**os.environ, "DATE": date, "NODES": cluster.endpoints}
+        client.create_journal("j", accounts=["A", "B"])
+        env = {**os.environ, "DATE": DAY, "NODES": cluster.endpoints}
         # The harness sets it, and an application does not.
         del env["GRPC_ENABLE_FORK_SUPPORT"]
         reported = {}
@@ -91,7 +89,7 @@ def trial(dir):
                 finally:
                     server.terminate()
                     server.wait(60)
-        stored = eventually(lambda: cluster.leader().client.read("j"))[1:]
+        stored = eventually(lambda: cluster.leader().client.read_appended("j"))
         journal = {one.entry.key: one for one in stored}
         assert len(journal) == len(stored) and journal.keys() <= reported.keys(), "the journal has a payment twice, or one that nobody has made"
         for key, (amount, said) in reported.items():

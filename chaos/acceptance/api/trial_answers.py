@@ -5,10 +5,11 @@ Messages stay below 4 MiB, whatever was appended; refusals below 8 KiB of header
 
 
 import pytest
-from kit import Client, Cluster, expect_refusal, run_tercet, unless_refused, wait_for
+from kit import SETUP_SEQS, Client, Cluster, expect_refusal, run_tercet, unless_refused, wait_for
 
 LONG = "北京市商业银行股份有限公司清算中心" * 400
 MAX_REQUEST = 4 << 20
+FIRST = SETUP_SEQS + 1
 
 
 def refusal(client, method, request, service="Ledger"):
@@ -42,14 +43,14 @@ def large_messages(client):
     assert 3_900_000 < request.ByteSize() <= MAX_REQUEST, request.ByteSize()
     # Receipts come in one answer, here and through a client that takes 4 MiB.
     receipts = settled(client, request)
-    assert [r.seq for r in receipts] == list(range(1, 8_193))
+    assert [r.seq for r in receipts] == list(range(FIRST, FIRST + 8_192))
     again = settled(client, request)
     assert all(r.replayed for r in again) and again[-1].chain_hash == receipts[-1].chain_hash
-    answers = client.ask("Read", journal="large", timeout=60)
+    answers = client.ask("Read", journal="large", from_seq=FIRST, timeout=60)
     sizes = [answer.ByteSize() for answer in answers]
     assert max(sizes) < 1.1 * (1 << 20) and len(sizes) > 3, sizes
-    assert [e.seq for answer in answers for e in answer.entries] == list(range(1, 8_193))
-    tail, seen = client.stub("Ledger", "Tail")(client.type("TailRequest")(journal="large", from_seq=1), timeout=60), 0
+    assert [e.seq for answer in answers for e in answer.entries] == list(range(FIRST, FIRST + 8_192))
+    tail, seen = client.stub("Ledger", "Tail")(client.type("TailRequest")(journal="large", from_seq=FIRST), timeout=60), 0
     for answer in tail:
         assert answer.ByteSize() < 1.1 * (1 << 20), answer.ByteSize()
         seen += len(answer.entries)
@@ -59,7 +60,7 @@ def large_messages(client):
     # All conflict.
     refused = conflict(client, client.entries("large", keys, payload=b"y" * 375))
     assert (refused.reason, refused.metadata["conflict_count"]) == ("KEY_CONFLICT", "8192"), refused
-    assert refused.metadata["conflicts"] == "0..8191=1..8192" and refused.metadata["key"] == keys[0], refused.metadata
+    assert refused.metadata["conflicts"] == f"0..8191={FIRST}..{FIRST + 8_191}" and refused.metadata["key"] == keys[0], refused.metadata
     refused = conflict(client, client.entries("large", list(reversed(keys)), payload=b"y" * 375))
     assert refused.metadata["conflict_count"] == "8192" and refused.metadata["conflicts"].endswith(",..."), refused.metadata
     return max(sizes)

@@ -55,7 +55,7 @@ def answers_of(client: Client, requests: Iterable[Any], **how: Any) -> Iterator[
 
 def assert_in_order(node: Node, journal: str, answers: list[Any]) -> None:
     """The journal's keys are numbers in the order sent, and no receipt follows an unknown outcome."""
-    booked = [int(entry.entry.key) for entry in eventually(lambda: node.client.read(journal))]
+    booked = [int(entry.entry.key) for entry in eventually(lambda: node.client.read_appended(journal))]
     assert booked == sorted(booked), booked
     words = [said(answer) for answer in answers]
     assert "receipt" not in itertools.dropwhile(lambda word: word != "OUTCOME_UNKNOWN", words), words

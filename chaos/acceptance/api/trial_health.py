@@ -7,7 +7,7 @@ import threading
 
 import grpc
 import pytest
-from kit import Client, Cluster, wait_for
+from kit import SETUP_SEQS, Client, Cluster, wait_for
 from kit.client import ask_health
 
 LEDGER, ADMIN, WHOLE = "tercet.v1.Ledger", "tercet.v1.Admin", ""
@@ -67,5 +67,5 @@ def trial(dir):
             name = node.name
             wait_for(f"{name} serves again", lambda: Health(node.client).check(LEDGER) == SERVING)
         wait_for("the watch tells that it is back", lambda: seen[-1] == SERVING)
-        assert cluster["b2"].client.append("j", ["back"])[0].seq == 1
+        assert cluster["b2"].client.append("j", ["back"])[0].seq == SETUP_SEQS + 1
         return f"the watch on b2 saw {seen}"

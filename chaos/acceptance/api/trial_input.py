@@ -1,16 +1,15 @@
-"""Names that look alike, by raw gRPC: in one stream, across a failover and in a journal that takes only plain ones. Listings under load."""
+"""Names that look like others are refused, by raw gRPC and in one stream. Listings under load."""
 
 import json
 import re
 import subprocess
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import DAY, Cluster, Refused, Workers, eventually, run_tercet, wait_for
+from kit import DAY, Cluster, Workers, eventually, run_tercet, wait_for
 
-HOLD, ACCOUNT, INTERNAL = 6, 9, 4
+HOLD = 6
 
 
 def streamed(node: Any, journal: str, keys: list[str]) -> list[str]:
@@ -20,61 +19,27 @@ def streamed(node: Any, journal: str, keys: list[str]) -> list[str]:
 
 
 def in_one_stream(cluster: Any) -> None:
-    """Of three spellings the first is booked, whichever it is. A program that pads every key is served, and so are its repetitions."""
+    """Of three spellings only the plain one is booked, wherever it stands."""
     for node in (cluster.leader(), cluster.followers()[0]):
         journal = f"stream-{node.name}"
         node.client.create_journal(journal)
         spellings = ["ord-{}", "ord-{} ", "\ufefford-{}"]
         keys = [spellings[(number + turn) % 3].format(number) for number in range(30) for turn in range(3)]
-        reasons = streamed(node, journal, keys)
-        for at in range(0, len(keys), 3):
-            assert reasons[at : at + 3] == ["", "KEY_INVALID", "KEY_INVALID"], (keys[at], reasons)
-        padded = [f"{number:<12}" for number in range(100)]
-        assert not any(streamed(node, journal, padded + padded))
-        assert len(node.client.read(journal)) == 130
-
-
-def across_a_failover(cluster: Any) -> None:
-    """A new leader knows the names that the old one has just acknowledged."""
-    leader, other = cluster.leader(), cluster.followers()[0]
-    leader.client.create_journal("failover")
-    leader.client.append("failover", ["plain", "odd "])
-    leader.kill()
-
-    def reason(key: str) -> str:
-        try:
-            other.client.append("failover", [key])
-        except Refused as refusal:
-            if refusal.code.name != "INVALID_ARGUMENT":
-                raise
-            return f"{refusal.reason} {refusal.metadata['character']}"
-        return "booked"
-
-    assert eventually(lambda: reason("plain\u3000")) == "KEY_INVALID U+3000"
-    assert eventually(lambda: reason("odd")) == "KEY_INVALID U+0020"
-    leader.start()
-    cluster.whole([leader.name])
-
-
-def in_a_strict_journal(node: Any) -> None:
-    request = node.client.type("CreateJournalRequest")(name="strict", business_date=DAY, plain_names=True)
-    request.currencies.add(code="CNY")
-    assert eventually(partial(node.client.call, "CreateJournal", request)).plain_names
-    assert streamed(node, "strict", ["k ", "k"]) == ["KEY_INVALID", ""]
+        assert streamed(node, journal, keys) == ["" if re.fullmatch(r"ord-\d+", key) else "KEY_INVALID" for key in keys]
+        assert len(node.client.read_appended(journal)) == 30
 
 
 def listings(node: Any) -> None:
     """A listing says so if, and only if, entries were appended between its pages. All balances are of one seq."""
     client = node.client
     client.create_journal("many")
+    for side in (1, 2):
+        client.declare("many", [f"{side}-{number}" for number in range(5_100)], timeout=60)
     request = client.type("AppendRequest")(journal="many")
     for number in range(5_100):
         entry = request.entries.add(key=f"e{number}", kind=HOLD if number < 700 else 1, business_date=DAY)
         for side in (1, 2):
             entry.postings.add(account=f"{side}-{number}", side=side, amount=1, currency="CNY")
-    for number in range(1_100):
-        rule = {"account": f"declared-{number}", "role": INTERNAL}
-        request.entries.add(key=f"d{number}", kind=ACCOUNT, business_date=DAY, account=rule)
     client.call("Append", request, 60)
     verbs = [["balance"], ["account", "list"], ["hold", "list"]]
 
@@ -113,8 +78,5 @@ def listings(node: Any) -> None:
 @pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir) as cluster:
-        in_a_strict_journal(cluster["b2"])
-        # First, because it is about the first odd names that a group has.
-        across_a_failover(cluster)
         in_one_stream(cluster)
         listings(cluster.leader())

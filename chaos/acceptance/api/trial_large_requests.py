@@ -59,6 +59,6 @@ def single_entries(node):
 def trial(dir):
     with Cluster(dir) as cluster:
         node = cluster.leader()
-        eventually(partial(node.client.create_journal, "j"))
+        eventually(partial(node.client.create_journal, "j", accounts=["X", "Y"]))
         floods(node)
         single_entries(node)

@@ -11,11 +11,12 @@ from functools import partial
 
 import grpc
 import pytest
-from kit import GEO, Client, Cluster, Refused, in_threads, unless_refused, wait_for
+from kit import GEO, SETUP_SEQS, Client, Cluster, Refused, in_threads, unless_refused, wait_for
 from kit.http2 import Http2
 
 READERS, TAILS, ADMITTED = 40, 512, 256
 ENTRIES, PAYLOAD = 240, b"x" * 60_000
+HEAD = SETUP_SEQS + ENTRIES
 
 
 def slow_but_steady(node, method, request, wrong):
@@ -26,13 +27,13 @@ def slow_but_steady(node, method, request, wrong):
         stream = client.stub("Ledger", method)(request, timeout=120)
         for answer in stream:
             seqs += [entry.seq for entry in answer.entries]
-            if len(seqs) >= ENTRIES:
+            if len(seqs) >= HEAD:
                 break
             time.sleep(0.03)
         stream.cancel()
     except grpc.RpcError as error:
         wrong.append(f"{method}: {Refused(error)} after {len(seqs)} entries")
-    if seqs != list(range(1, ENTRIES + 1)):
+    if seqs != list(range(1, HEAD + 1)):
         wrong.append(f"{method}: {len(seqs)} entries, the last {seqs[-1:]}")
     client.close()
 
@@ -49,7 +50,7 @@ def slow_readers(leader):
 def counted_tails(leader):
     """This machine's own address may have half of all."""
     clients = [Client(leader.client_port, [("grpc.use_local_subchannel_pool", 1)]) for _ in range(3)]
-    request = leader.client.type("TailRequest")(journal="large", from_seq=ENTRIES)
+    request = leader.client.type("TailRequest")(journal="large", from_seq=HEAD)
 
     def tail(n):
         stream = clients[n % len(clients)].stub("Ledger", "Tail")(request, timeout=120)
@@ -65,7 +66,7 @@ def counted_tails(leader):
     beyond = tail(0)
     assert isinstance(beyond, Refused) and beyond.reason == "OVERLOADED", beyond
     # Others are served meanwhile.
-    assert leader.client.append("large", ["meanwhile"])[0].seq == ENTRIES + 1
+    assert leader.client.append("large", ["meanwhile"])[0].seq == HEAD + 1
     opened[7].cancel()
     again = wait_for("a place that was given back", lambda: None if isinstance(one := tail(0), Refused) else one)
     for stream in [*opened, again]:

@@ -8,10 +8,9 @@ use tercet_proto::v1;
 
 use super::TRIES;
 use super::adapter::{Finding, require};
-use super::calls::position;
 use super::gateway::{Action, Code};
 use super::protocol::Reply;
-use super::stage::{Limits, PATIENT, Stage, payment, request};
+use super::stage::{Limits, PATIENT, Stage, payment, position, request};
 
 /// For calls that are meant to run out of time.
 const HASTY: Limits = Limits::of_ms(1_000, 400);
@@ -81,7 +80,7 @@ pub(super) async fn time_out(stage: &Stage<'_>) -> Result<()> {
 pub(super) async fn refusal_after_loss(stage: &Stage<'_>) -> Result<()> {
     stage.connect_to_gateway(PATIENT).await?;
     // The first attempt is delayed, the second finds no cover, then the cover arrives and the first attempt is booked.
-    stage.book_directly(vec![position("PREFUNDED", Some(0))]).await?;
+    stage.book_directly(vec![position("PREFUNDED", 0)]).await?;
     let delayed = request(vec![payment("delayed".to_owned(), "PREFUNDED", "AB", 500)]);
     let reply = scripted(stage, &delayed, &[Action::Withhold, Action::Pass]).await?;
     stage.book_directly(vec![payment("cover".to_owned(), "AB", "PREFUNDED", 500)]).await?;

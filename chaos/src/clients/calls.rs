@@ -2,43 +2,25 @@
 
 use anyhow::{Context, Result};
 use prost::Message;
+use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
-use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 
 use super::TRIES;
 use super::adapter::{Finding, require};
 use super::protocol::{Reply, encode};
 use super::reference;
-use super::stage::{DATE, PATIENT, Stage, payment, replied, request};
+use super::stage::{DATE, PATIENT, Stage, declarations, payment, position, replied, request};
 use crate::output::print;
 use crate::workload::{JOURNAL, journal};
-
-/// The entry that declares a participant's position, whose balance may not fall below `floor`.
-pub(super) fn position(account: &str, floor: Option<i64>) -> v1::Entry {
-    let rule = v1::AccountRule {
-        account: account.to_owned(),
-        participant: account.to_owned(),
-        role: Role::Position.into(),
-        limits: vec![v1::Limit { currency: "CNY".to_owned(), floor, ceiling: None }],
-        ..Default::default()
-    };
-    v1::Entry {
-        key: format!("declare-{account}"),
-        kind: Kind::Account.into(),
-        business_date: DATE.to_owned(),
-        body: Some(Body::Account(Box::new(rule))),
-        ..Default::default()
-    }
-}
 
 pub(super) async fn calls(stage: &Stage<'_>) -> Result<()> {
     stage.connect(PATIENT).await?;
     let create = journal("second", v1::DurabilityClass::Geo);
     same::<v1::Journal>(stage, "CreateJournal", &create, "Journal").await?;
 
-    stage.book(vec![position("ICBK", Some(-1_000)), position("清算", None)], "without a fault").await?;
+    stage.book(vec![position("ICBK", -1_000), position("清算", NO_FLOOR)], "without a fault").await?;
     let mut first = payment("first".to_owned(), "ICBK", "清算", 700);
     first.references = Some(v1::References { end_to_end_id: "E2E/1".to_owned(), ..Default::default() });
     let largest = payment("largest".to_owned(), "CD", "EF", i64::MAX);
@@ -134,6 +116,7 @@ async fn timed_calls(stage: &Stage<'_>) -> Result<()> {
         ..Default::default()
     };
     observer.append(append(permit)).await?;
+    observer.append(v1::AppendRequest { journal: NAME.to_owned(), ..request(declarations()) }).await?;
     let asked = v1::GetJournalRequest { name: NAME.to_owned(), ..Default::default() };
     if let Reply::Ok { response } = stage.call("GetJournal", &asked).await?
         && replied::<v1::Journal>(&response, "Journal")?.own_hold_timeouts_from == 0

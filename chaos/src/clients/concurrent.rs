@@ -12,11 +12,10 @@ use tercet_testbed::proxy::LinkFault;
 
 use super::TRIES;
 use super::adapter::require;
-use super::calls::position;
 use super::gateway::{Action, Code, Many};
 use super::links::reset;
 use super::protocol::Reply;
-use super::stage::{PATIENT, Stage, payment, replied, request};
+use super::stage::{PATIENT, Stage, payment, position, replied, request};
 
 /// The appends of a round.
 const APPENDS: usize = 48;
@@ -104,7 +103,7 @@ impl Round {
 }
 
 async fn prepare(stage: &Stage<'_>) -> Result<()> {
-    stage.book_directly(vec![position(UNFUNDED, Some(0)), payment(TAKEN.to_owned(), "CD", "AB", 1)]).await
+    stage.book_directly(vec![position(UNFUNDED, 0), payment(TAKEN.to_owned(), "CD", "AB", 1)]).await
 }
 
 /// A round of a new client through the gateway. The pattern has the actions for each request's attempts.

@@ -11,8 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use prost::Message;
 use serde_json::Value;
+use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::account_rule::Role;
+use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
 use tercet_testbed::proxy::{Endpoint, LinkFault};
 use tokio::sync::Mutex;
@@ -78,6 +80,29 @@ pub(super) async fn start_cluster(options: &RunOptions, results: &Results) -> Re
     Ok(cluster)
 }
 
+/// The entry that declares a participant's position, whose balance may not fall below `floor`.
+pub(super) fn position(account: &str, floor: i64) -> v1::Entry {
+    let rule = v1::AccountRule {
+        account: account.to_owned(),
+        participant: account.to_owned(),
+        role: Role::Position.into(),
+        limits: vec![v1::Limit { currency: "CNY".to_owned(), floor: Some(floor), ceiling: None }],
+        ..Default::default()
+    };
+    v1::Entry {
+        key: format!("declare-{account}"),
+        kind: Kind::Account.into(),
+        business_date: DATE.to_owned(),
+        body: Some(Body::Account(Box::new(rule))),
+        ..Default::default()
+    }
+}
+
+/// The entries that declare the accounts which all cases share. They have no floor.
+pub(super) fn declarations() -> Vec<v1::Entry> {
+    ["招商银行", "AB", "CD", "EF"].map(|account| position(account, NO_FLOOR)).into()
+}
+
 pub(super) fn payment(key: String, payer: &str, payee: &str, amount: i64) -> v1::Entry {
     let posting = |account: &str, side: Side| v1::Posting {
         account: account.to_owned(),
@@ -126,6 +151,7 @@ impl<'a> Stage<'a> {
         let adapter = Mutex::new((Adapter::start(command, &log)?, PATIENT.deadline));
         let gateway = Gateway::start(cluster.observer().clone()).await.context("the gateway")?;
         let stage = Self { cluster, gateway, recorder, options, command, adapter, keys: AtomicU64::new(1) };
+        stage.book_directly(declarations()).await?;
         let started = stage.warm_up().await;
         started.map_err(|error| anyhow!("the adapter does not start: {error} ({})", log.display()))?;
         Ok(stage)

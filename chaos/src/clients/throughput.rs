@@ -11,7 +11,7 @@ use tercet_proto::v1;
 
 use super::adapter::Adapter;
 use super::protocol::{Command, Node, Reply, encode};
-use super::stage::{PATIENT, START, payment, request, start_cluster};
+use super::stage::{PATIENT, START, declarations, payment, request, start_cluster};
 use crate::cluster::process::ProcessCluster;
 use crate::output::print;
 use crate::results::{ADAPTER_LOG, Results};
@@ -51,6 +51,7 @@ pub async fn measure(
     results: &Results,
 ) -> Result<()> {
     let cluster = start_cluster(options, results).await?;
+    cluster.observer().append(request(declarations())).await.context("declaring the accounts")?;
     let nodes =
         cluster.direct_addresses().map(|(member, at)| Node { id: member.id, endpoint: at.to_owned() });
     let settings = PATIENT.settings(nodes.collect(), cluster.certs().map(|certs| certs.dir().to_owned()));

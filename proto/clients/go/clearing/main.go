@@ -33,13 +33,9 @@ func main() {
 	book := func(entries ...*v1.Entry) (*v1.AppendResponse, error) {
 		return ledger.Append(ctx, &v1.AppendRequest{Journal: journal, Entries: entries})
 	}
-	must(ledger.CreateJournal(ctx, &v1.CreateJournalRequest{
-		Name: journal, BusinessDate: date, Currencies: []*v1.Currency{{Code: "CNY"}}, Days: v1.DaysRule_SESSIONS,
-	}))
-	floor := int64(-200_000)
+	must(ledger.CreateJournal(ctx, &v1.CreateJournalRequest{Name: journal, BusinessDate: date, Currencies: []*v1.Currency{{Code: "CNY"}}}))
 	for _, bank := range []string{"ICBK", "BKCH"} {
-		rule := &v1.AccountRule{Account: bank, Participant: bank, Role: v1.AccountRule_POSITION, Limits: []*v1.Limit{{Currency: "CNY", Floor: &floor}}}
-		must(book(&v1.Entry{Key: "declare-" + bank, Kind: v1.Entry_ACCOUNT, BusinessDate: date, Body: &v1.Entry_Account{Account: rule}}))
+		must(book(tercet.DeclarePosition("declare-"+bank, date, bank, bank, "CNY", -200_000)))
 	}
 
 	order := tercet.Payment("order-1", date, "ICBK", "BKCH", 125_000, "CNY")

@@ -54,17 +54,11 @@ func balance(ctx context.Context, ledger v1.LedgerClient, account string) *v1.Ba
 }
 
 func setUp(ctx context.Context, ledger v1.LedgerClient) {
-	must(ledger.CreateJournal(ctx, &v1.CreateJournalRequest{
-		Name: journal, BusinessDate: date, Currencies: []*v1.Currency{{Code: "CNY"}}, Accounts: v1.AccountsRule_DECLARED_FOR_PRODUCTION,
-	}))
-	declare := func(rule *v1.AccountRule) {
-		book(ctx, ledger, &v1.Entry{Key: "declare-" + rule.Account, Kind: v1.Entry_ACCOUNT, BusinessDate: date, Body: &v1.Entry_Account{Account: rule}})
-	}
-	declare(&v1.AccountRule{Account: "house", Role: v1.AccountRule_SETTLEMENT})
-	floor := int64(-200_000)
+	must(ledger.CreateJournal(ctx, &v1.CreateJournalRequest{Name: journal, BusinessDate: date, Currencies: []*v1.Currency{{Code: "CNY"}}}))
+	house := &v1.AccountRule{Account: "house", Role: v1.AccountRule_SETTLEMENT}
+	book(ctx, ledger, &v1.Entry{Key: "declare-house", Kind: v1.Entry_ACCOUNT, BusinessDate: date, Body: &v1.Entry_Account{Account: house}})
 	for _, account := range accounts {
-		bank := strings.Split(account, "-")[0]
-		declare(&v1.AccountRule{Account: account, Participant: bank, Role: v1.AccountRule_POSITION, Limits: []*v1.Limit{{Currency: "CNY", Floor: &floor}}})
+		book(ctx, ledger, tercet.DeclarePosition("declare-"+account, date, account, strings.Split(account, "-")[0], "CNY", -200_000))
 	}
 }
 

@@ -16,9 +16,7 @@ public class Clearing {
       builder.certificates(Paths.get(args[1]));
     }
     try (TercetClient client = builder.build()) {
-      CreateJournalRequest request = CreateJournalRequest.newBuilder()
-          .setName(JOURNAL).setBusinessDate(DATE).addCurrencies(Currency.newBuilder().setCode("CNY")).setDays(DaysRule.SESSIONS).build();
-      int digits = Amounts.digitsOf(client.createJournal(request), "CNY");
+      int digits = Amounts.digitsOf(client.createJournal(JOURNAL, DATE, "CNY"), "CNY");
       pay(client, digits);
       report(client, digits);
     }

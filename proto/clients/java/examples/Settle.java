@@ -32,9 +32,7 @@ public class Settle {
   }
 
   static void setUp(TercetClient client) throws TercetException {
-    client.createJournal(CreateJournalRequest.newBuilder()
-        .setName(JOURNAL).setBusinessDate(DATE).addCurrencies(Currency.newBuilder().setCode("CNY"))
-        .setAccounts(AccountsRule.DECLARED_FOR_PRODUCTION).build());
+    client.createJournal(JOURNAL, DATE, "CNY");
     client.append(JOURNAL, Entry.newBuilder().setKey("declare-house").setKind(Entry.Kind.ACCOUNT).setBusinessDate(DATE)
         .setAccount(AccountRule.newBuilder().setAccount("house").setRole(AccountRule.Role.SETTLEMENT)).build());
     for (String account : ACCOUNTS) {

@@ -56,7 +56,7 @@ def report(client: tercet.Client, digits: int) -> None:
 
 def main(endpoints: str, certs: str = "") -> None:
     with tercet.Client(endpoints, certs or None) as client:
-        request = v1.CreateJournalRequest(name=JOURNAL, business_date=DATE, currencies=[v1.Currency(code="CNY")], days=v1.SESSIONS)
+        request = v1.CreateJournalRequest(name=JOURNAL, business_date=DATE, currencies=[v1.Currency(code="CNY")])
         digits = tercet.digits_of(client.create_journal(request), "CNY")
         pay(client, digits)
         report(client, digits)

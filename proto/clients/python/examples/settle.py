@@ -13,7 +13,7 @@ OWNERS = {"ICBK-1": "ICBK", "ICBK-2": "ICBK", "BKCH": "BKCH"}
 
 def set_up(client: tercet.Client) -> None:
     currencies = [v1.Currency(code="CNY")]
-    client.create_journal(v1.CreateJournalRequest(name=JOURNAL, business_date=DATE, currencies=currencies, accounts=v1.DECLARED_FOR_PRODUCTION))
+    client.create_journal(v1.CreateJournalRequest(name=JOURNAL, business_date=DATE, currencies=currencies))
     house = v1.AccountRule(account="house", role=v1.AccountRule.SETTLEMENT)
     client.append(JOURNAL, v1.Entry(key="declare-house", kind=v1.Entry.ACCOUNT, business_date=DATE, account=house))
     for account, bank in OWNERS.items():

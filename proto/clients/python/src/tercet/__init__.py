@@ -1,14 +1,17 @@
 """The client of Tercet, a replicated ledger store. The messages of its calls are in `tercet.v1`."""
 
-from tercet._amounts import decimal_amount, digits_of, minor_units
+from tercet._amounts import NO_CEILING, NO_FLOOR, decimal_amount, digits_of, minor_units
 from tercet._client import Client, Receipts, pages
 from tercet._conditions import account_unchanged, balance_at_least, key_unused, settlement_at
 from tercet._entries import close_session, cutoff, declare_position, hold, payment, post_hold, refund, reversal, void_hold
 from tercet._errors import CertificateError, ClientClosed, HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
 from tercet._reader import Cursor, Reader
 from tercet._reason import Reason
+from tercet._wallets import Wallets, open_wallet
 
 __all__ = [
+    "NO_CEILING",
+    "NO_FLOOR",
     "CertificateError",
     "Client",
     "ClientClosed",
@@ -21,6 +24,7 @@ __all__ = [
     "Refused",
     "TercetError",
     "Unreachable",
+    "Wallets",
     "account_unchanged",
     "balance_at_least",
     "close_session",
@@ -31,6 +35,7 @@ __all__ = [
     "hold",
     "key_unused",
     "minor_units",
+    "open_wallet",
     "pages",
     "payment",
     "post_hold",

@@ -9,6 +9,10 @@ import tercet.v1 as v1
 
 MAX_AMOUNT = 2**63 - 1
 MAX_DIGITS = 4
+#: As the floor of a `v1.Limit`, it lets the balance fall without limit.
+NO_FLOOR = -(2**63)
+#: As its ceiling, it removes the ceiling.
+NO_CEILING = MAX_AMOUNT
 
 
 def _check_digits(digits: int) -> None:

@@ -6,8 +6,9 @@ An entry that another one is about can be given as it was read, or exactly as it
 from __future__ import annotations
 
 import tercet.v1 as v1
-from tercet._amounts import MAX_AMOUNT
+from tercet._amounts import MAX_AMOUNT, NO_FLOOR
 from tercet._answers import content_hash
+from tercet._refunds import refunded_legs
 
 
 def _units(amount: int, least: int) -> int:
@@ -29,6 +30,10 @@ def _postings(target: v1.StoredEntry | v1.Entry) -> list[v1.Posting]:
     if isinstance(target, v1.Receipt):
         raise TypeError("a receipt has no postings: give the entry that was appended")
     return list((target if isinstance(target, v1.Entry) else target.entry).postings)
+
+
+def _opposite(side: int) -> v1.Posting.Side:
+    return v1.Posting.CREDIT if side == v1.Posting.DEBIT else v1.Posting.DEBIT
 
 
 def payment(key: str, business_date: str, payer: str, payee: str, amount: int, currency: str) -> v1.Entry:
@@ -69,24 +74,26 @@ def reversal(key: str, business_date: str, booked: v1.StoredEntry | v1.Entry) ->
     link = _link(v1.Link.REVERSES, booked)
     entry = v1.Entry(key=key, kind=v1.Entry.REVERSAL, business_date=business_date, link=link, postings=_postings(booked))
     for posting in entry.postings:
-        posting.side = v1.Posting.CREDIT if posting.side == v1.Posting.DEBIT else v1.Posting.DEBIT
+        posting.side = _opposite(posting.side)
     return entry
 
 
-def refund(key: str, business_date: str, booked: v1.StoredEntry | v1.Entry, amount: int) -> v1.Entry:
-    """Returns a part of a payment or POST that has two postings. All its refunds together cannot exceed it."""
-    entry = reversal(key, business_date, booked)
-    if len(entry.postings) != 2:
-        raise ValueError(f"the entry has {len(entry.postings)} postings, not 2: make a reversal, and set its postings and the relation RETURNS")
-    entry.link.relation = v1.Link.RETURNS
-    for posting in entry.postings:
-        posting.amount = _units(amount, 1)
-    return entry
+def refund(key: str, business_date: str, booked: v1.StoredEntry | v1.Entry, amount: int, *, fee_account: str = "") -> v1.Entry:
+    """Returns a part of a payment or POST, also of a wallet's. Its fee stays paid. All its refunds together cannot exceed it.
+
+    Name the `fee_account` if there may be a fee. Without it, postings that do not tell the fee from the payee are a `ValueError`.
+    """
+    paid = _postings(booked)
+    postings = [
+        v1.Posting(account=account, side=_opposite(side), amount=_units(amount, 1), currency=paid[0].currency)
+        for account, side in refunded_legs(paid, fee_account)
+    ]
+    return v1.Entry(key=key, kind=v1.Entry.REVERSAL, business_date=business_date, link=_link(v1.Link.RETURNS, booked), postings=postings)
 
 
 def declare_position(key: str, business_date: str, account: str, participant: str, currency: str, floor: int | None = None) -> v1.Entry:
-    """Declares a participant's POSITION account. `floor` is its lowest balance: a debit cap is negative."""
-    limits = [] if floor is None else [v1.Limit(currency=currency, floor=_units(floor, -MAX_AMOUNT))]
+    """Declares a participant's POSITION account. `floor` is its lowest balance, by default 0: a debit cap is negative."""
+    limits = [] if floor is None else [v1.Limit(currency=currency, floor=_units(floor, NO_FLOOR))]
     rule = v1.AccountRule(account=account, participant=participant, role=v1.AccountRule.POSITION, limits=limits)
     return v1.Entry(key=key, kind=v1.Entry.ACCOUNT, business_date=business_date, account=rule)
 

@@ -8,6 +8,11 @@ import tercet.v1.Types.Journal;
 
 /** Amounts. On the wire they are whole minor units. Nothing here rounds, and nothing takes a double. */
 public final class Amounts {
+  /** As the floor of a {@code Limit}, it lets the balance fall without limit. */
+  public static final long NO_FLOOR = Long.MIN_VALUE;
+  /** As its ceiling, it removes the ceiling. */
+  public static final long NO_CEILING = Long.MAX_VALUE;
+
   private static final Pattern DECIMAL = Pattern.compile("-?[0-9]+(\\.[0-9]+)?");
   private static final int MAX_DIGITS = 4;
 

@@ -65,7 +65,7 @@ public final class Entries {
   public static Entry reversal(String key, String businessDate, StoredEntry booked) {
     Entry.Builder reversal = entry(key, Entry.Kind.REVERSAL, businessDate).setLink(link(Link.Relation.REVERSES, booked));
     for (Posting posting : booked.getEntry().getPostingsList()) {
-      reversal.addPostings(posting.toBuilder().setSide(posting.getSide() == Side.DEBIT ? Side.CREDIT : Side.DEBIT));
+      reversal.addPostings(opposite(posting));
     }
     return reversal.build();
   }
@@ -75,20 +75,37 @@ public final class Entries {
     return reversal(key, businessDate, stored(booked));
   }
 
-  /** Returns a part of a payment or POST that has two postings. All its refunds together cannot exceed it. */
+  /**
+   * Returns a part of a payment or POST, also of a wallet's. All its refunds together cannot exceed it. Postings that do not tell a fee from
+   * the payee are an {@code IllegalArgumentException}, so name the fee's account if there may be one.
+   */
   public static Entry refund(String key, String businessDate, StoredEntry booked, long amount) {
-    Entry.Builder refund = reversal(key, businessDate, booked).toBuilder().setLink(link(Link.Relation.RETURNS, booked));
-    if (refund.getPostingsCount() != 2) {
-      throw new IllegalArgumentException(
-          "the entry has " + refund.getPostingsCount() + " postings, not 2: make a reversal, and set its postings and the relation RETURNS");
-    }
-    refund.getPostingsBuilderList().forEach(posting -> posting.setAmount(positive(amount)));
-    return refund.build();
+    return refund(key, businessDate, booked, amount, "");
   }
 
   /** The same for the entry exactly as it was appended. */
   public static Entry refund(String key, String businessDate, Entry booked, long amount) {
     return refund(key, businessDate, stored(booked), amount);
+  }
+
+  /** Returns a part of a payment or POST. What {@code feeAccount} has got stays paid. */
+  public static Entry refund(String key, String businessDate, StoredEntry booked, long amount, String feeAccount) {
+    Entry.Builder refund = entry(key, Entry.Kind.REVERSAL, businessDate).setLink(link(Link.Relation.RETURNS, booked));
+    for (Posting leg : Refunds.legs(booked.getEntry().getPostingsList(), feeAccount)) {
+      refund.addPostings(opposite(leg).setAmount(positive(amount)));
+    }
+    return refund.build();
+  }
+
+  /** The same for the entry exactly as it was appended. */
+  public static Entry refund(String key, String businessDate, Entry booked, long amount, String feeAccount) {
+    return refund(key, businessDate, stored(booked), amount, feeAccount);
+  }
+
+  /** Declares a CUSTOMER account, whose floor is 0 in every currency. {@link Wallets} makes its payments with banks. */
+  public static Entry openWallet(String key, String businessDate, String account) {
+    AccountRule.Builder rule = AccountRule.newBuilder().setAccount(account).setRole(AccountRule.Role.CUSTOMER);
+    return entry(key, Entry.Kind.ACCOUNT, businessDate).setAccount(rule).build();
   }
 
   /** Declares a participant's POSITION account. {@code floor} is its lowest balance: a debit cap is negative. */
@@ -110,6 +127,10 @@ public final class Entries {
 
   private static Entry.Builder entry(String key, Entry.Kind kind, String businessDate) {
     return Entry.newBuilder().setKey(key).setKind(kind).setBusinessDate(businessDate);
+  }
+
+  private static Posting.Builder opposite(Posting posting) {
+    return posting.toBuilder().setSide(posting.getSide() == Side.DEBIT ? Side.CREDIT : Side.DEBIT);
   }
 
   private static long positive(long amount) {
