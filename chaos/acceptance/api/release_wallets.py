@@ -23,7 +23,7 @@ def trial(dir):
     set_up, *_, operators_part, gateways_part = blocks("python")
     with Cluster(dir, tls=True) as cluster:
         table, pki = dir / "access.toml", cluster.pki
-        grants = grant("svc/trial", "reader", "writer", "clearing-operator", "journal-admin", "monitor", journals=["*"])
+        grants = grant("svc/trial", "clearing-operator", "monitor", journals=["*"])
         table.write_text(grant("human/security", "security-admin") + grants + grant("svc/gateway", "reader", "writer", journals=["*"]) + ALONE)
         pki.client("human/security")
         cluster.leader().says("access", "apply", str(table), certs="human-security")
