@@ -22,7 +22,7 @@ serve_dev() {
     "$TERCET_BIN" dev --data-dir "$scratch/dev" --base-port "$base_port" > "$scratch/serving.out" 2>&1 &
     dev=$!
     # It has shown everything when the last replica is verified.
-    until grep -q "^verify c1.*ok" "$scratch/serving.out"; do
+    until grep -q "^verify c2.*ok" "$scratch/serving.out"; do
         if ! kill -0 "$dev" 2> /dev/null || [ "$SECONDS" -ge "$deadline" ]; then fail "dev does not serve: $(cat "$scratch/serving.out")"; fi
         sleep 0.2
     done
