@@ -70,6 +70,7 @@ notices! {
     // Settlement, sessions and days.
     OneSite "one-site" "After a takeover there is no second site, and the takeover's approvers have decided to go on.",
     DoneBefore "done-before" "Nothing is booked again, and each transfer keeps its UETR, by which the central bank knows a copy.",
+    InPlan "in-plan" "`PlanSettlement` tells a program of a value date, a cover, or the state of its accounts. The plan's entries allow for it.",
     DebtNotDue "debt-not-due" "The payee's other debt is not overdue. Once it is, the doubt `payee-owes` stops the pay-out.",
     CoverRule "cover-rule" "It names a rule by which a cover or a repayment is shared out. The amounts follow that rule.",
     DebtsBack "debts-back" "A retraction only shows debts that exist. A bank beyond its cap cannot pay until it is within it.",

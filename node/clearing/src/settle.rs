@@ -9,10 +9,11 @@
 //! | `exposure` | what each participant owes |
 //! | `place` | books a step on condition of what it has read |
 //! | `outline` | the plan for programs |
-//! | `findings`, `risks`, `doubts`, `restored` | what needs `--anyway`, what is implausible, and what a restore has left open |
+//! | `findings`, `risks`, `doubts`, `funding`, `restored` | what needs `--anyway`, and what a restore has left open |
 //! | `instructions`, `sent`, `notices` | write pacs.009, read it back, and write camt.054 |
 //! | `prepare`, `finalise`, `stages` | the two stages |
 //! | `cover`, `repay`, `step`, `claims` | a default, and its entries |
+//! | `reissue` | a new value date for instructions that were not executed |
 //! | `correct` | a wrong reference, and a premature FINAL |
 //! | `order` | what a step is told, and what it returns |
 
@@ -26,6 +27,7 @@ mod doubts;
 mod exposure;
 mod finalise;
 mod findings;
+mod funding;
 mod instructions;
 mod load;
 mod notices;
@@ -35,6 +37,7 @@ mod place;
 mod plan;
 mod prepare;
 mod record;
+mod reissue;
 mod repay;
 mod restored;
 mod risks;
@@ -58,6 +61,7 @@ pub use self::order::{AfterRestore, Decisions, Done, Order};
 pub use self::outline::outline;
 pub use self::plan::Nets;
 pub use self::prepare::{assess_prepared, prepare};
+pub use self::reissue::{ReissueOrder, Reissued, reissue};
 pub use self::repay::{Repaid, RepayOrder, repay};
 pub use self::sources::{Debtor, LargestDebtors};
 pub use self::stages::Reached;

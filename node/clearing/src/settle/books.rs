@@ -50,6 +50,8 @@ pub(super) struct Books<'a> {
     pub(super) houses: Vec<v1::Account>,
     /// The INTERNAL accounts by name.
     pub(super) internal: BTreeMap<String, v1::Account>,
+    /// The TRANSIT accounts, from which deposits come.
+    pub(super) transit: BTreeSet<String>,
     /// The last entry that a restore has kept. None: the journal was never restored.
     pub(super) restored_seq: Option<u64>,
     /// To which participant each name belongs.
@@ -84,6 +86,11 @@ pub(super) fn participant_of(account: &v1::Account) -> &str {
 
 pub(super) fn balance_of<'a>(account: &'a v1::Account, currency: &str) -> Option<&'a v1::Balance> {
     account.balances.iter().find(|balance| balance.currency == currency)
+}
+
+/// The floor that somebody has set. It may be `NO_FLOOR`.
+pub(super) fn stated_floor(account: &v1::Account, currency: &str) -> Option<i64> {
+    account.rule.as_ref()?.limits.iter().find(|limit| limit.currency == currency)?.floor
 }
 
 /// Whether an account's status refuses debits, although it is not closed.
@@ -138,6 +145,7 @@ impl<'a> Books<'a> {
             client.positions(journal, number).await?;
         let session = session.unwrap_or_default();
         let (mut banks, mut houses, mut internal) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+        let mut transit = BTreeSet::new();
         let accounts = client.accounts(journal).await?;
         let names = Banks::new(&accounts, house_name(&accounts));
         for account in accounts {
@@ -145,6 +153,7 @@ impl<'a> Books<'a> {
                 Some(Role::Position) => drop(banks.insert(name_of(&account).to_owned(), account)),
                 Some(Role::Settlement) => houses.push(account),
                 Some(Role::Internal) => drop(internal.insert(name_of(&account).to_owned(), account)),
+                Some(Role::Transit) => transit.extend([name_of(&account).to_owned()]),
                 _ => {}
             }
         }
@@ -162,6 +171,7 @@ impl<'a> Books<'a> {
             owners: OnceLock::new(),
             houses,
             internal,
+            transit,
             restored_seq,
             names,
             decisions: order.decisions.clone(),
@@ -334,7 +344,7 @@ impl<'a> Books<'a> {
         let stated = by_participant(positions, currency)?;
         let mut rows = positions.iter().filter(|row| row.currency == currency);
         let nets: Nets = if rows.any(|row| accounts_of(&row.participant).len() > 1) {
-            self.sum_entries(session, currency, |account| self.banks.contains_key(account)).await?
+            self.sum_entries(session, currency, |_, account| self.banks.contains_key(account)).await?
         } else {
             let of_account = |(participant, net): (&String, &i128)| {
                 Some(((*accounts_of(participant).first()?).to_owned(), *net))
@@ -356,12 +366,12 @@ impl<'a> Books<'a> {
         Ok(nets)
     }
 
-    /// The nets of the wanted accounts, from the entries of a closed session.
+    /// The nets of the wanted postings by account, from the entries of a closed session.
     pub(super) async fn sum_entries(
         &self,
         session: &v1::Session,
         currency: &str,
-        is_wanted: impl Fn(&str) -> bool,
+        is_wanted: impl Fn(&v1::Entry, &str) -> bool,
     ) -> Result<Nets, Failure> {
         let (mut to_seq, mut seen, mut nets) = (self.seq_behind(session).await?, 0, Nets::new());
         while to_seq > 0 && seen < session.entries {
@@ -379,10 +389,9 @@ impl<'a> Books<'a> {
                 let counts = stored.refused.is_none()
                     && entry.kind().moves_balances()
                     && entry.kind() != Kind::Settlement;
-                for posting in entry.postings {
-                    if counts && posting.currency == currency && is_wanted(&posting.account) {
-                        let credit = credit_of(&posting);
-                        *nets.entry(posting.account).or_default() += credit;
+                for posting in &entry.postings {
+                    if counts && posting.currency == currency && is_wanted(&entry, &posting.account) {
+                        *nets.entry(posting.account.clone()).or_default() += credit_of(posting);
                     }
                 }
             }
@@ -461,6 +470,7 @@ impl Books<'static> {
             owners: OnceLock::new(),
             houses: Vec::new(),
             internal: BTreeMap::new(),
+            transit: BTreeSet::new(),
             restored_seq: None,
             names: Banks::default(),
             decisions: Decisions::default(),

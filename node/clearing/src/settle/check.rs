@@ -7,6 +7,8 @@ use super::exposure::{Exposure, Item};
 use super::order::Order;
 use super::place::Attempts;
 use super::restored;
+use super::suspect::Suspect;
+use super::trust::{describe, is_unvouched};
 use crate::context::Context;
 use crate::failure::Failure;
 
@@ -16,7 +18,7 @@ pub struct Checked {
     pub journal: v1::Journal,
     /// What is not settled or not repaid, by participant.
     pub exposure: Vec<Item>,
-    /// Why some records wait for an operator's decision.
+    /// Why some records wait for an operator's decision, or disagree with the accounts.
     pub suspects: Vec<String>,
 }
 
@@ -30,8 +32,20 @@ pub async fn check(context: Context<'_>, order: &Order) -> Result<Checked, Failu
     let attempts = Attempts::new(context);
     let books = Books::load_any(attempts.context(), &Order { session: 0, ..order.clone() }).await?;
     restored::recorded(&books).await?;
-    let Exposure { items: exposure, found, .. } =
+    let Exposure { items: exposure, found, records, .. } =
         Exposure::read(&books, &books.sessions().await?, |_| true).await?;
-    found.warn_of_doubts(books.host);
-    Ok(Checked { journal: books.journal, exposure, suspects: found.risks.messages().collect() })
+    let mut suspects = found.messages();
+    for stored in &records {
+        if is_unvouched(&books, stored).await? {
+            let why = "its author is not known to be a clearing operator".to_owned();
+            let suspect = Suspect::Forged {
+                journal: order.journal.clone(),
+                seq: stored.seq,
+                name: describe(stored),
+                why,
+            };
+            suspects.push(books.host.advise(&suspect.objection()));
+        }
+    }
+    Ok(Checked { journal: books.journal, exposure, suspects })
 }

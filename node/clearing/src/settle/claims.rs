@@ -72,7 +72,7 @@ pub(super) fn postings_of(Movement { bank, part, raises }: Movement<'_>, currenc
     accounts.into_iter().zip(sides.into_iter().cycle()).map(posting).collect()
 }
 
-/// The request of a cover or a repayment. It declares what is missing, freezes defaulters, and ends with the NOTE that has `key`.
+/// The request of a cover, a repayment or a reissue. It declares what is missing, freezes defaulters, and ends with the NOTE that has `key`.
 pub(super) fn entries(
     books: &Books<'_>,
     currency: &str,
@@ -82,6 +82,7 @@ pub(super) fn entries(
     let (defaulters, reference) = match deed {
         Deed::Cover(cover) => (&cover.shortfalls[..], None),
         Deed::Repay(repay) => (&[][..], Some(&repay.reference)),
+        Deed::Reissue(_) => (&[][..], None),
         Deed::Retracted(_) | Deed::Corrected(_) => return Ok(Vec::new()),
     };
     let (mut needed, mut adjustments) = (BTreeMap::new(), Vec::new());

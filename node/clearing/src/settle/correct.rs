@@ -10,7 +10,7 @@ use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, balance_of, refused};
 use super::doubts::of_reference;
-use super::findings::{Findings, name_step};
+use super::findings::{Cause, Findings, name_step};
 use super::instructions::Out;
 use super::load::load;
 use super::notices::Notices;
@@ -18,6 +18,7 @@ use super::order::{Done, Order};
 use super::place::{Attempts, Conditions, confirm, place_step};
 use super::plan::{Nets, credit_of};
 use super::record::{Record, Step};
+use crate::Notice;
 use crate::amounts::minor_units;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
@@ -110,9 +111,9 @@ async fn correction(
 ) -> Result<Vec<v1::Entry>, Failure> {
     let settled = record.settled().ok_or_else(|| not_settled(books, currency))?;
     if settled.reference != reference {
-        of_reference(books, &books.sessions().await?, reference)
-            .into_iter()
-            .for_each(|why| found.doubts.push(why));
+        if let Some(why) = of_reference(books, &books.sessions().await?, reference) {
+            found.risks.add(Cause::ReferenceUsed, why);
+        }
         return Ok(vec![books.subject(currency).entry(&record.next_step(), Stage::Corrected, reference)]);
     }
     if record
@@ -173,11 +174,15 @@ async fn retraction(
         let Some(balance) = balance.filter(|balance| !balance.available.is_empty()) else { continue };
         let after = minor_units(&balance.available)? + credit;
         if after < 0 {
-            found.doubts.push(format!(
-                "{} has used its cap again, and is then {} beyond it",
-                quote(account),
-                books.money(-after, currency)
-            ));
+            found.remark(
+                Notice::DebtsBack,
+                Cause::BeyondCap,
+                format!(
+                    "{} has used its cap again, and is then {} beyond it",
+                    quote(account),
+                    books.money(-after, currency)
+                ),
+            );
         }
     }
     Ok(entries)

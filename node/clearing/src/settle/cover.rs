@@ -20,14 +20,16 @@ use super::books::{Books, participant_of, refused};
 use super::claims::is_own;
 use super::deed::{Cover, Deed};
 use super::exposure::{Exposure, Item, Standing};
+use super::findings::Cause;
 use super::instructions::{instructions, pay_ins, to_cancel};
 use super::order::{Done, Order};
 use super::place::Attempts;
 use super::plan::Which;
 use super::shares::shares;
-use super::sources::{LargestDebtors, cover_two, floor_of, sources};
+use super::sources::{LargestDebtors, balance_in, cover_two, floor_of, sources};
 use super::step::Task;
 use super::waterfall::{Shortfall, Source, Tier, Weights, draw};
+use crate::Notice;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 
@@ -35,7 +37,7 @@ use crate::failure::{Failure, FailureKind};
 #[derive(Debug, Clone, Default)]
 pub struct CoverOrder {
     pub defaulters: Vec<String>,
-    /// What has arrived from them, as typed: `AMOUNT` or `BANK=AMOUNT`.
+    /// What has arrived from them, as typed, for each of them: `AMOUNT` or `BANK=AMOUNT`.
     pub paid: Vec<String>,
     /// Whether an earlier cover has overstated that.
     pub correct: bool,
@@ -78,17 +80,20 @@ fn defaulters<'a>(args: &'a CoverOrder, task: &Task<'_>) -> Result<BTreeMap<&'a 
             text.rsplit_once('=').or(only).and_then(|(bank, amount)| Some((paid.get_mut(bank)?, amount)));
         let Some((slot @ None, amount)) = named else {
             return Err(Failure::input(format!(
-                "--paid {}: give BANK=AMOUNT, at most once for each --defaulter",
+                "--paid {}: give BANK=AMOUNT, once for each --defaulter",
                 quote(text)
             )));
         };
         *slot = Some(task.amount("--paid", amount)?);
     }
-    Ok(paid.into_iter().map(|(bank, paid)| (bank, paid.unwrap_or(0))).collect())
+    let unknown = |bank| {
+        Failure::input(format!("--paid: say what has arrived from {}, or 0 if nothing has", quote(bank)))
+    };
+    paid.into_iter().map(|(bank, paid)| Ok((bank, paid.ok_or_else(|| unknown(bank))?))).collect()
 }
 
-fn weights(books: &Books<'_>, args: &CoverOrder) -> Result<Weights, Failure> {
-    args.shares.as_deref().map_or(Ok(Weights::new()), |path| shares(books, path, &args.table))
+fn weights(books: &Books<'_>, args: &CoverOrder) -> Result<(Weights, Vec<String>), Failure> {
+    args.shares.as_deref().map_or_else(|| Ok(Default::default()), |path| shares(books, path, &args.table))
 }
 
 /// Finds out how far the sources reach, and returns that with the journal and the currency.
@@ -120,7 +125,7 @@ async fn attempt(context: Context<'_>, order: &Order, args: &CoverOrder) -> Resu
         (args.defaulters.iter().map(|bank| books.participant_named(bank)), args.paid.iter().map(named));
     let args = &CoverOrder { defaulters: defaulters_named.collect(), paid: paid.collect(), ..args.clone() };
     let currency = &books.currency(order.currencies.first())?;
-    let (sources, weights) = (sources(&books, currency, &args.from)?, weights(&books, args)?);
+    let (sources, (weights, faults)) = (sources(&books, currency, &args.from)?, weights(&books, args)?);
     let largest_debtors = cover_two(&books, currency, &sources)?;
     let mut task = Task::load(order, &books, currency).await?;
     let (paid, asked) =
@@ -163,8 +168,9 @@ async fn attempt(context: Context<'_>, order: &Order, args: &CoverOrder) -> Resu
             cover
         }
         None => {
+            faults.into_iter().for_each(|fault| task.found.risks.push(fault));
             let shortfalls = Box::pin(shortfalls(&mut task, &paid, sources, weights)).await?;
-            Cover { value_date: task.value_date(Which::Cover(number)), asked, shortfalls }
+            Cover { value_date: task.value_date(Which::Cover(number)).await?, asked, shortfalls }
         }
     };
 
@@ -207,8 +213,7 @@ async fn shortfalls(
     }
     let (mut survivors, stopped) = (Weights::new(), books.stopped());
     let exposure = Exposure::load(books, &books.sessions().await?).await?;
-    found.risks.0.extend(exposure.found.risks.0.iter().cloned());
-    found.doubts.0.extend(exposure.found.doubts.0.iter().cloned());
+    found.extend(&exposure.found);
     let has_defaulted = |bank: &str| {
         let is_same = |other: &str| books.is_same_bank(other, bank);
         paid.keys().copied().chain(record.defaulters()).any(is_same)
@@ -219,18 +224,30 @@ async fn shortfalls(
             && has_defaulted(keeper)
         {
             source.holds = 0;
-            found.doubts.push(format!(
-                "{} gives nothing, because {} would pay it in, and has defaulted",
-                quote(&source.account),
-                quote(keeper)
-            ));
+            found.remark(
+                Notice::CoverRule,
+                Cause::Covered,
+                format!(
+                    "{} gives nothing, because {} would pay it in, and has defaulted",
+                    quote(&source.account),
+                    quote(keeper)
+                ),
+            );
         }
     }
     for (bank, weight) in weights.into_iter().filter(|(bank, _)| !paid.contains_key(bank.as_str())) {
         if has_defaulted(&bank) {
-            found.doubts.push(format!("{} takes no share, because it has defaulted itself", quote(&bank)));
+            found.remark(
+                Notice::CoverRule,
+                Cause::Covered,
+                format!("{} takes no share, because it has defaulted itself", quote(&bank)),
+            );
         } else if books.has_left(&bank) {
-            found.doubts.push(format!("{} takes no share, because its accounts are closed", quote(&bank)));
+            found.remark(
+                Notice::CoverRule,
+                Cause::Covered,
+                format!("{} takes no share, because its accounts are closed", quote(&bank)),
+            );
         } else {
             survivors.insert(bank, weight);
         }
@@ -263,36 +280,44 @@ async fn shortfalls(
         {
             let (account, holds) = (quote(&one.account), books.money(one.holds, currency));
             found
-                .doubts
+                .risks
                 .push(format!("{name} has {holds} of collateral on {account}, which --from does not name"));
         }
         let parts = draw(bank, owed - paid - covered, &mut sources, &survivors).map_err(|left| {
             refuse(format!("{} of what {name} owes is not covered: give more accounts with --from, or survivors with --share", books.money(left, currency)))
         })?;
         for agent in parts.iter().filter_map(|part| part.agent()).filter(|agent| stopped.contains(agent)) {
-            found.doubts.push(format!("{} takes a share, although it is frozen", quote(agent)));
+            found.risks.push(format!("{} takes a share, although it is frozen", quote(agent)));
         }
         for Item { session, currency, net, standing, .. } in exposure.of_bank(books, bank) {
             if *net > 0 && matches!(standing, Standing::Prepared(_)) {
                 let payout = books.money(*net, currency);
-                found.doubts.push(format!(
-                    "session {session} is prepared, and pays {payout} to the defaulter {name}"
-                ));
+                let why = format!(
+                    "session {session} is prepared, and pays {payout} to the defaulter {name}: hold that back"
+                );
+                found.risks.add(Cause::PayeeInDefault, why).of(bank).amount(*session, currency, *net);
             }
         }
         shortfalls.push(Shortfall { bank: bank.to_owned(), owed, paid, parts });
     }
     let parts = || shortfalls.iter().flat_map(|shortfall| &shortfall.parts);
     task.conditions.stage(books, currency, Stage::Prepared);
-    for Source { account, .. } in &sources {
+    for Source { account, keeper, .. } in &sources {
         let drawn =
             parts().filter(|part| part.tier != Tier::Share && part.name == *account).map(|part| part.amount);
         if let Some(drawn) = drawn.reduce(i64::saturating_add) {
-            task.conditions.at_least(
-                account,
-                currency,
-                drawn.saturating_add(floor_of(books, account, currency)),
-            );
+            let (floor, holds) = (floor_of(books, account, currency), balance_in(books, account, currency)?);
+            // A keeper pays its part in. Of any other source, the house has only the balance.
+            let is_overdrawn = keeper.is_none() && i128::from(drawn) > holds;
+            if is_overdrawn {
+                let [drawn, holds] = [drawn.into(), holds].map(|amount| books.money(amount, currency));
+                found.risks.add(
+                    Cause::Unfunded,
+                    format!("{} would give {drawn}, and holds only {holds}", quote(account)),
+                );
+            }
+            let kept = if is_overdrawn || keeper.is_some() { floor } else { floor.max(0) };
+            task.conditions.at_least(account, currency, drawn.saturating_add(kept));
         }
     }
     task.conditions.same_debts(
@@ -313,7 +338,8 @@ mod tests {
         let list = |text: &str| text.split(' ').map(str::to_owned).collect();
         for (banks, typed, paid) in [
             ("A", "3.00", Some([("A", 300)].into())),
-            ("A B", "B=3.00", Some([("A", 0), ("B", 300)].into())),
+            ("A B", "A=0 B=3.00", Some([("A", 0), ("B", 300)].into())),
+            ("A B", "B=3.00", None),
             ("A B", "3.00", None),
             ("A", "B=3.00", None),
             ("A", "3.00 A=3.00", None),

@@ -47,12 +47,25 @@ pub(super) struct Replaced {
     pub(super) distributions: Vec<Distribution>,
 }
 
+/// Transfers that the central bank has not executed get a new value date.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Reissue {
+    pub(super) value_date: String,
+    pub(super) reason: String,
+    /// The labels of whole messages, and the UETRs of single transfers.
+    pub(super) unexecuted: Vec<String>,
+    /// The UETRs in those messages that are left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) except: Vec<String>,
+}
+
 /// What a step has done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Deed {
     Cover(Cover),
     Repay(Repay),
+    Reissue(Reissue),
     /// With the reference of the FINAL.
     #[serde(skip)]
     Retracted(String),
@@ -131,7 +144,7 @@ impl Deed {
                 let set_off = set_off.iter().flat_map(|one| movements(&one.bank, &one.parts, false));
                 undone.chain(movements(bank, parts, false)).chain(set_off).collect()
             }
-            Self::Retracted(_) | Self::Corrected(_) => Vec::new(),
+            Self::Reissue(_) | Self::Retracted(_) | Self::Corrected(_) => Vec::new(),
         }
     }
 }

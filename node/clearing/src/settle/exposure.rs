@@ -20,6 +20,7 @@ use super::load;
 use super::plan::Nets;
 use super::record::Record;
 use super::trust::against_author;
+use crate::Notice;
 use crate::amounts::minor_units;
 use crate::failure::Failure;
 use crate::once;
@@ -69,6 +70,8 @@ pub(super) struct Exposure {
     pub(super) items: Vec<Item>,
     /// What is wrong with the records that the amounts come from.
     pub(super) found: Findings,
+    /// The NOTEs of the covers and repayments that count.
+    pub(super) records: Vec<v1::StoredEntry>,
     /// The key of the next step of each record in which a debt is open, or can arise at once.
     pub(super) next_steps: Vec<String>,
     /// The other closed sessions and currencies with their stages, the newest first.
@@ -93,7 +96,7 @@ impl Exposure {
             };
             let defaulters = record.defaulters();
             defaulters.iter().for_each(|bank| add(bank, -record.debt_of(bank), Standing::Covered));
-            let date = record.settlement.as_ref().map(|_| record.terms.value_date(session).to_owned());
+            let date = record.settlement.as_ref().map(|_| record.due_date(session).to_owned());
             for (bank, net) in
                 positions.iter().filter(|(bank, net)| **net > 0 || !defaulters.contains(bank.as_str()))
             {
@@ -136,6 +139,11 @@ impl Exposure {
         for suspect in settlements.iter().flat_map(|settlement| &settlement.record.suspects) {
             suspect.add_to(&mut exposure.found.risks, books.host);
         }
+        let steps = settlements.iter().flat_map(|settlement| &settlement.record.steps);
+        exposure.records = steps
+            .filter(|step| !step.adjustments.is_empty() && !step.is_void())
+            .map(|step| step.stored.clone())
+            .collect();
         exposure.note_records(books, sessions, &settlements);
         for (account, claim) in books
             .internal
@@ -177,7 +185,7 @@ impl Exposure {
         self.items.sort_by(|one, other| one.participant.cmp(&other.participant));
     }
 
-    /// Takes in what operators have written off on a claim account by hand, and warns if the account still shows another figure.
+    /// Takes in what operators have written off on a claim account by hand, and remarks if the account still shows another figure.
     async fn compare(
         &mut self,
         books: &Books<'_>,
@@ -204,9 +212,11 @@ impl Exposure {
                 "{} shows a debt of {shown}, and the covers and repayments leave {recorded}, which counts",
                 quote(account)
             );
-            self.found
-                .doubts
-                .add(Cause::SuspectRecord, books.host.advise(&objection(refusal::Cause::DebtDiffers, why)));
+            self.found.remark(
+                Notice::RecordUnchecked,
+                Cause::SuspectRecord,
+                books.host.advise(&objection(refusal::Cause::DebtDiffers, why)),
+            );
         }
         Ok(())
     }

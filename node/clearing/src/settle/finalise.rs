@@ -12,8 +12,9 @@ use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, name_of, refused, settlement_in, stage_in};
-use super::doubts::of_final;
-use super::instructions::{Out, instructions};
+use super::doubts::{final_step_name, of_final, of_lost_steps};
+use super::findings::accept;
+use super::instructions::{Out, instructions, last_value_date};
 use super::load::load;
 use super::notices::Notices;
 use super::order::Order;
@@ -25,6 +26,7 @@ use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::geo::request;
 use crate::once;
+use crate::overrides::Doubt;
 
 /// Brings a session to FINAL, and writes its notices. `expect`: folders with the instructions that were sent.
 pub async fn finalise(
@@ -64,7 +66,7 @@ async fn attempt(
         }
     }
     let advice = if currencies.len() > 1 { "; --currency settles one currency alone" } else { "" };
-    let (mut planned, sessions) = (Vec::new(), books.sessions().await?);
+    let (mut planned, mut all_risks, sessions) = (Vec::new(), Vec::new(), books.sessions().await?);
     for currency in currencies {
         let record = load(&books, &currency).await?;
         let (entries, doubts) = match &record.settlement {
@@ -83,7 +85,7 @@ async fn attempt(
                 return Err(Failure::refused(refusal));
             }
             Some(known) if known.stage() == Stage::Final => (Vec::new(), Vec::new()),
-            Some(known) => {
+            Some(_) => {
                 let (house, nets) =
                     (books.houses.first().map_or("", name_of), books.to_cancel(&currency).await?);
                 let entries = books.subject(&currency).final_entries(
@@ -91,16 +93,20 @@ async fn attempt(
                     house,
                     (reference, record.retractions().count()),
                 );
-                let mut doubts = of_final(&books, &sessions, (&currency, &record), reference)?.messages();
-                if expect.is_empty() && books.restored_seq >= Some(known.prepared_seq) {
-                    doubts.push("the session is older than a restore, which may have lost a cover: --expect checks that".to_owned());
+                let mut found = of_final(&books, &sessions, (&currency, &record), reference).await?;
+                if expect.is_empty() {
+                    of_lost_steps(&books, &record, &mut found.risks);
                 }
-                (entries, doubts)
+                all_risks.extend(found.risks.by_doubt(&final_step_name(&books, &currency, &record)));
+                (entries, found.messages())
             }
         };
-        doubts.iter().for_each(|doubt| books.host.warn(doubt));
         planned.push((currency, record, entries, doubts));
     }
+    for risk in all_risks.iter_mut().filter(|risk| risk.doubt == Doubt::Restored) {
+        risk.message.push_str(": --expect checks that");
+    }
+    accept(&books, &all_risks).await?;
     let out = order.notices().filter(|_| !order.dry_run);
     out.as_ref().map_or(Ok(()), Out::make)?;
 
@@ -121,7 +127,7 @@ async fn attempt(
             replayed,
             positions: books.by_participant(&currency)?,
             files: Vec::new(),
-            value_date: record.terms.value_date(&books.session).to_owned(),
+            value_date: last_value_date(&books, &currency, &record)?,
             difference: None,
             doubts,
         });

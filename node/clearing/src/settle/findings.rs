@@ -1,4 +1,4 @@
-//! What speaks against a step. A *risk* stops it unless the operator says `--anyway`. A *doubt* is a warning, because the step may be right.
+//! What speaks against a step. A *risk* stops it unless the operator says `--anyway`. A *remark* is harmless, and becomes a notice.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use tercet_proto::v1::SettlementRisk;
 pub(super) use tercet_proto::v1::settlement_risk::Kind as Cause;
 
 use super::books::Books;
+use crate::Notice;
 use crate::context::Host;
 use crate::failure::Failure;
 use crate::overrides::{Doubt, Finding};
@@ -19,7 +20,7 @@ pub(super) fn objection(cause: refusal::Cause, why: String) -> Refusal {
     Refusal::new(Reason::SettlementMismatch, "", why).because(cause)
 }
 
-/// A risk or a doubt.
+/// A risk, or what a plan says of a remark.
 #[derive(Debug, Clone)]
 pub(super) struct Risk {
     pub(super) told: SettlementRisk,
@@ -42,9 +43,11 @@ impl List {
     }
 
     /// Adds a risk whose waiver is named after `case`, and not after its message.
-    pub(super) fn add_case(&mut self, cause: Cause, message: String, case: String) {
+    pub(super) fn add_case(&mut self, cause: Cause, message: String, case: String) -> Details<'_> {
         let told = SettlementRisk { kind: cause.into(), message, ..Default::default() };
+        let at = self.0.len();
         self.0.push(Risk { told, case: Some(case) });
+        Details(&mut self.0[at].told)
     }
 
     /// Adds a finding about a step that PlanSettlement does not plan.
@@ -96,28 +99,45 @@ impl Details<'_> {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Findings {
     pub(super) risks: List,
-    pub(super) doubts: List,
+    pub(super) remarks: Vec<(Notice, SettlementRisk)>,
 }
 
 impl Findings {
-    pub(super) fn warn_of_doubts(&self, host: &dyn Host) {
-        self.doubts.messages().for_each(|doubt| host.warn(&doubt));
+    /// Adds a remark, and returns it for its details.
+    pub(super) fn remark(&mut self, notice: Notice, cause: Cause, message: String) -> Details<'_> {
+        let at = self.remarks.len();
+        self.remarks.push((notice, SettlementRisk { kind: cause.into(), message, ..Default::default() }));
+        Details(&mut self.remarks[at].1)
     }
 
-    /// Warns of the doubts, and refuses the risks that are not overridden. `step` is from [`name_step`].
+    pub(super) fn extend(&mut self, other: &Self) {
+        self.risks.0.extend_from_slice(&other.risks.0);
+        self.remarks.extend_from_slice(&other.remarks);
+    }
+
+    /// For a step that was taken before: nothing can stop it.
+    pub(super) fn demote_risks(&mut self) {
+        self.remarks.extend(self.risks.0.drain(..).map(|risk| (Notice::DoneBefore, risk.told)));
+    }
+
+    pub(super) fn tell_remarks(&self, host: &dyn Host) {
+        self.remarks.iter().for_each(|(notice, told)| host.notify(*notice, &told.message));
+    }
+
+    /// Tells the remarks, and refuses the risks that are not overridden. `step` is from [`name_step`].
     pub(super) async fn judge(&self, books: &Books<'_>, step: &str) -> Result<(), Failure> {
-        self.warn_of_doubts(books.host);
+        self.tell_remarks(books.host);
         accept(books, &self.risks.by_doubt(step)).await
     }
 
     pub(super) fn messages(&self) -> Vec<String> {
-        self.doubts.messages().chain(self.risks.messages()).collect()
+        self.remarks.iter().map(|(_, told)| told.message.clone()).chain(self.risks.messages()).collect()
     }
 
-    /// The risks, which block, and then the doubts.
+    /// The risks, which block, and then the remarks.
     pub(super) fn into_plan(mut self) -> impl Iterator<Item = Risk> {
         self.risks.0.iter_mut().for_each(|risk| risk.told.blocks = true);
-        self.risks.0.into_iter().chain(self.doubts.0)
+        self.risks.0.into_iter().chain(self.remarks.into_iter().map(|(_, told)| Risk { told, case: None }))
     }
 }
 
@@ -131,6 +151,11 @@ pub(super) fn doubt_of(risk: &SettlementRisk) -> Doubt {
         Cause::Restored => Doubt::Restored,
         Cause::SuspectRecord => Doubt::SuspectRecord,
         Cause::NotAtRemoteSite => Doubt::NoRemoteSite,
+        Cause::Unfunded => Doubt::Unfunded,
+        Cause::PayeeFrozen => Doubt::PayeeFrozen,
+        Cause::DebtorFrozen => Doubt::DebtorFrozen,
+        Cause::ReferenceUsed => Doubt::ReferenceUsed,
+        Cause::EarlierUnsettled => Doubt::EarlierUnsettled,
         _ => Doubt::UnusualStep,
     }
 }
@@ -142,13 +167,13 @@ pub(super) fn name_step(books: &Books<'_>, what: &str, currency: &str) -> String
     format!("{what} of session {} in {currency}{restore}", books.session.number)
 }
 
-/// Goes on with a warning if all risks are overridden, and refuses otherwise. In a production journal it appends their waivers.
+/// Appends the waivers if all risks are overridden, and refuses otherwise.
 pub(super) async fn accept(books: &Books<'_>, risks: &[Finding]) -> Result<(), Failure> {
     let Books { client, journal, overrides, .. } = books;
     overrides.check(*client, journal, risks).await?;
     if !books.dry_run {
         overrides.record(*client, journal, risks).await?;
     }
-    risks.iter().for_each(|risk| books.host.warn(&risk.message));
+    risks.iter().for_each(|risk| books.host.notify(Notice::Overridden, &risk.message));
     Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariants: their times are those of the entries, so a repetition writes the same bytes; no file with other instructions is replaced.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,7 @@ use tercet_iso20022::write::xml::Heading;
 use tercet_proto::reason::Reason;
 
 use super::books::{Books, refused};
+use super::deed::Reissue;
 use super::order::Order;
 use super::plan::{Leg, Nets, Which, difference};
 use super::record::{Record, Step};
@@ -38,7 +40,7 @@ pub(super) struct Instruction {
     pub(super) which: Which,
     pub(super) transfers: Vec<Transfer>,
     /// Not known of a round that was sent before a restore.
-    date: String,
+    pub(super) date: String,
     created_us: i64,
     purpose: String,
 }
@@ -89,7 +91,7 @@ impl Out<'_> {
     }
 }
 
-/// All of a session in a currency, those that were sent before a restore included.
+/// All of a session in a currency, those that were sent before a restore included. The reissues come last, in their order.
 pub(super) fn instructions(
     books: &Books<'_>,
     currency: &str,
@@ -132,8 +134,58 @@ pub(super) fn instructions(
             ),
         );
     }
+    let mut again = Vec::new();
+    for (number, step, reissue) in record.reissues() {
+        let transfers = reissued(&all, reissue);
+        for leg in Leg::BOTH {
+            let of_leg =
+                transfers.iter().filter(|(_, one)| (one.debtor == books.house()) == (leg == Leg::PayOut));
+            again.push(Instruction {
+                which: Which::Reissue(number, leg),
+                transfers: of_leg.map(|(_, one)| (*one).clone()).collect(),
+                date: reissue.value_date.clone(),
+                created_us: time(step),
+                purpose: format!("Reissue of unexecuted transfers of {session}"),
+            });
+        }
+    }
+    all.append(&mut again);
     all.retain(|one| !one.transfers.is_empty());
     Ok(all)
+}
+
+/// Each transfer once, with the message that had it first.
+pub(super) fn originals(all: &[Instruction]) -> impl Iterator<Item = (Which, &Transfer)> {
+    let first = all.iter().filter(|one| !matches!(one.which, Which::Reissue(..)));
+    first.flat_map(|one| one.transfers.iter().map(|transfer| (one.which, transfer)))
+}
+
+/// The transfers that a reissue names.
+pub(super) fn reissued<'a>(all: &'a [Instruction], reissue: &Reissue) -> Vec<(Which, &'a Transfer)> {
+    let [named, except] = [&reissue.unexecuted, &reissue.except].map(BTreeSet::from_iter);
+    let is_named =
+        |(which, one): &(Which, &Transfer)| named.contains(&which.label()) || named.contains(&one.uetr);
+    originals(all).filter(is_named).filter(|(_, one)| !except.contains(&one.uetr)).collect()
+}
+
+/// The newest message of each transfer, by UETR.
+pub(super) fn newest<'a>(
+    all: impl IntoIterator<Item = &'a Instruction>,
+) -> BTreeMap<&'a str, &'a Instruction> {
+    let mut newest = BTreeMap::new();
+    for message in all {
+        newest.extend(message.transfers.iter().map(|one| (one.uetr.as_str(), message)));
+    }
+    newest
+}
+
+/// The day on which the last of the session's pay-ins and pay-outs moves.
+pub(super) fn last_value_date(books: &Books<'_>, currency: &str, record: &Record) -> Result<String, Failure> {
+    let all =
+        if record.reissues().next().is_some() { instructions(books, currency, record)? } else { Vec::new() };
+    let (newest, legs) = (newest(&all), originals(&all).filter(|(which, _)| matches!(which, Which::Leg(..))));
+    let dates = legs.filter_map(|(_, one)| Some(newest.get(one.uetr.as_str())?.date.as_str()));
+    Ok(dates.max().unwrap_or(record.terms.value_date(&books.session)).to_owned())
 }
 
 /// The transfers in which a bank pays the clearing house.

@@ -17,6 +17,7 @@ use super::deed::Deed;
 use super::record::{Record, Step, Terms};
 use super::suspect::Suspect;
 use super::trust::{Decision, against_author, decision_on, describe};
+use crate::Notice;
 use crate::failure::Failure;
 use crate::once::{self, numbered};
 use crate::records::settlement_key;
@@ -58,12 +59,13 @@ pub(super) async fn read(
                     Box::pin(judge(books, Step::new(stored, deed), currency, &mut record.suspects)).await?;
                 record.steps.push(step);
             }
-            // Only operators could ever append these kinds.
+            // Only operators could ever append a correction or a reissue.
             Some(deed) => record.steps.push(Step::new(stored, deed)),
             None if stored.entry.as_ref().is_some_and(|entry| entry.payload == SKIPPED) => {}
-            None => books
-                .host
-                .warn(&format!("{} is ignored: it has the key of a step, but is none", describe(&stored))),
+            None => books.host.notify(
+                Notice::RecordIgnored,
+                &format!("{} is ignored: it has the key of a step, but is none", describe(&stored)),
+            ),
         }
     }
     if let Some(why) = record.contradiction().filter(|_| record.suspects.is_empty()) {
@@ -105,9 +107,9 @@ async fn counts(
     let (seq, name) = (stored.seq, describe(stored));
     let decision = decision_on(books, seq).await?;
     match (decision, &fault) {
-        (Some(Decision::Reject), _) => {
-            books.host.warn(&format!("{name} is ignored: an operator has rejected it"))
-        }
+        (Some(Decision::Reject), _) => books
+            .host
+            .notify(Notice::RecordIgnored, &format!("{name} is ignored: an operator has rejected it")),
         (None, Some(why)) => suspects.push(Suspect::Forged {
             journal: books.journal.name.clone(),
             seq,

@@ -1,4 +1,4 @@
-//! The plan of a settlement for programs: what `prepare` and `final` would append, and what they would warn of.
+//! The plan of a settlement for programs: what `prepare` and `final` would append, and what speaks against it.
 //!
 //! Invariant: it appends nothing, and uses the same functions as those two.
 
@@ -12,7 +12,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, name_of, participant_of, refused, settlement_in, stage_in};
-use super::doubts::of_final;
+use super::doubts::{final_step_name, is_past, last_cut, of_final, of_lost_steps};
 use super::exposure::Exposure;
 use super::findings::{Cause, Findings, List, Risk, doubt_of};
 use super::order::Order;
@@ -21,6 +21,7 @@ use super::plan::{Nets, credit_of};
 use super::record::Record;
 use super::restored::add_risk_of_restore;
 use super::{load, prepare};
+use crate::Notice;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::geo::Reach;
@@ -50,16 +51,17 @@ async fn attempt(
     let books = &Books::load(context, &order).await?;
     let currency = &books.currency(Some(currency).filter(|code| !code.is_empty()))?;
     let (nets, sessions) = (books.to_cancel(currency).await?, books.sessions().await?);
-    let (record, stage) =
+    let (mut record, stage) =
         (load::read(books, &books.session, currency).await?, stage_in(&books.session, currency));
     let (mut risks, mut prepare, mut finalise) = (Vec::new(), None, None);
     let mut exposure = Exposure::default();
+    if stage == Stage::Unspecified && !nets.is_empty() {
+        risks.extend(move_to_next_day(books, &sessions, &mut record).into_plan());
+    }
     if stage != Stage::Final {
         exposure = Exposure::load(books, &sessions).await?;
         risks.extend(
-            prepare::assess(books, (&sessions, &exposure), (currency, &record, &nets), false)
-                .await?
-                .into_plan(),
+            prepare::assess(books, (&sessions, &exposure), (currency, &record, &nets)).await?.into_plan(),
         );
     }
     let is_city_enough = may_stay_in_city(books, &prepare::step_name(books, currency)).await?;
@@ -80,8 +82,6 @@ async fn attempt(
         let entries = vec![prepare::new_entry(books, currency, &record.terms).await?];
         let conditions = prepare::conditions(books, &exposure, currency, &record)?;
         prepare = Some(geo::request(journal, entries, conditions, class));
-    } else if stage == Stage::Prepared {
-        risks.extend(of_final(books, &sessions, (currency, &record), reference)?.into_plan());
     }
     if stage != Stage::Final && !reference.is_empty() {
         let entries = final_entries(books, (currency, &record), &nets, reference).await?;
@@ -92,7 +92,10 @@ async fn attempt(
     }
     risks.extend(of_programs(books, (currency, &record), &nets).await?.into_plan());
     if books.journal.production {
-        add_waivers(books, currency, &mut risks).await?;
+        add_waivers(books, &prepare::step_name(books, currency), &mut risks).await?;
+    }
+    if stage == Stage::Prepared {
+        risks.extend(before_final(books, &sessions, (currency, &record), reference).await?);
     }
     // No waiver makes it right to move the nets in full.
     if stage == Stage::Prepared && !record.terms.sent.is_empty() {
@@ -122,6 +125,50 @@ async fn attempt(
     Ok(fit_into(plan, MAX_RESPONSE_BYTES))
 }
 
+/// A program cannot ask for a value date. So the morning after a cut-off, its PREPARED states the date that is open.
+fn move_to_next_day(books: &Books<'_>, sessions: &[v1::Session], record: &mut Record) -> Findings {
+    let (own, open) = (&books.session.business_date, &books.journal.business_date);
+    let mut found = Findings::default();
+    if last_cut(books, sessions) == own && is_past(books, sessions, own) && !is_past(books, sessions, open) {
+        record.terms.value_date = Some(open.clone());
+        let why = format!("{own} is past, so the value date is {open}");
+        found.remark(Notice::InPlan, Cause::ValueDate, why);
+    }
+    found
+}
+
+/// The risks of a prepared session. Without a reference the money is still to move, and with one it has moved.
+async fn before_final(
+    books: &Books<'_>,
+    sessions: &[v1::Session],
+    (currency, record): (&str, &Record),
+    reference: &str,
+) -> Result<Vec<Risk>, Failure> {
+    let mut found = of_final(books, sessions, (currency, record), reference).await?;
+    if reference.is_empty() {
+        found.demote_risks();
+    }
+    of_lost_steps(books, record, &mut found.risks);
+    let mut risks = Vec::from_iter(found.into_plan());
+    if books.journal.production {
+        add_waivers(books, &final_step_name(books, currency, record), &mut risks).await?;
+    }
+    // No waiver makes it right to move the nets again.
+    if let Some((number, _, reissue)) = record.reissues().last() {
+        let mut found = Findings::default();
+        let why = format!(
+            "reissue {number} has instructed transfers again for {}, so money moves by its files",
+            reissue.value_date
+        );
+        found.risks.add(Cause::ValueDate, why);
+        if !reference.is_empty() {
+            found.demote_risks();
+        }
+        risks.extend(found.into_plan());
+    }
+    Ok(risks)
+}
+
 /// Whether all that the plan rests on has reached the remote site: PREPARED and its steps, or before that the end of the session.
 async fn of_placement(books: &Books<'_>, currency: &str, record: &Record) -> Result<Findings, Failure> {
     let booked = record.prepared.iter().chain(record.steps.iter().map(|step| &step.stored));
@@ -134,7 +181,8 @@ async fn of_placement(books: &Books<'_>, currency: &str, record: &Record) -> Res
     match geo::reach_of(books.client, &books.journal.name, seq).await? {
         Reach::EverySite => {}
         Reach::Alone => {
-            found.doubts.add(
+            found.remark(
+                Notice::OneSite,
                 Cause::NotAtRemoteSite,
                 "after the takeover, the settlement is in one site only".to_owned(),
             );
@@ -151,9 +199,9 @@ async fn of_placement(books: &Books<'_>, currency: &str, record: &Record) -> Res
 }
 
 /// Tells each blocking risk how it is waived, or that it blocks no more.
-async fn add_waivers(books: &Books<'_>, currency: &str, risks: &mut [Risk]) -> Result<(), Failure> {
+async fn add_waivers(books: &Books<'_>, step: &str, risks: &mut [Risk]) -> Result<(), Failure> {
     let blocking = List(risks.iter().filter(|risk| risk.told.blocks).cloned().collect());
-    for finding in blocking.by_doubt(&prepare::step_name(books, currency)) {
+    for finding in blocking.by_doubt(step) {
         let waiver = waiver(books.client, &books.journal, &finding).await?;
         for risk in risks
             .iter_mut()
@@ -227,7 +275,7 @@ async fn of_programs(
             quote(bank),
             books.money(covered, currency)
         );
-        found.doubts.add(Cause::Covered, why).of(bank).amount(session, currency, covered.into());
+        found.remark(Notice::InPlan, Cause::Covered, why).of(bank).amount(session, currency, covered.into());
     }
     if let Some(settled) = record.settled() {
         let mut left = nets.clone();
@@ -249,17 +297,15 @@ async fn of_programs(
                 quote(&account)
             );
             let participant = books.banks.get(&account).map_or("", participant_of);
-            found.doubts.add(Cause::FinalDiffers, why).of(participant).amount(session, currency, left);
+            found
+                .remark(Notice::InPlan, Cause::FinalDiffers, why)
+                .of(participant)
+                .amount(session, currency, left);
         }
         return Ok(found);
     }
     if prepared_seq.is_none() {
         add_risk_of_restore(books, &mut found.risks).await?;
-    } else if books.restored_seq >= prepared_seq {
-        found.doubts.add(
-            Cause::Restored,
-            "the session is older than a restore, which may have lost a cover".to_owned(),
-        );
     }
     let (caps_from, rule_seq) = (books.journal.session_caps_from, books.journal.settle_by_account_from);
     let is_checked =
@@ -271,7 +317,7 @@ async fn of_programs(
             "{} has several POSITION accounts, and the node checks this session's FINAL only by participant",
             quote(bank)
         );
-        found.doubts.add(Cause::AccountsUnchecked, why).of(bank);
+        found.remark(Notice::InPlan, Cause::AccountsUnchecked, why).of(bank);
     }
     Ok(found)
 }

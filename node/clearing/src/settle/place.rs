@@ -19,6 +19,7 @@ use super::exposure::Exposure;
 use super::findings::accept;
 use super::load::SKIPPED;
 use super::record::{Record, Step};
+use crate::Notice;
 use crate::context::{Context, Host, Progress, Work};
 use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo};
@@ -132,9 +133,9 @@ async fn place(
         append_all_geo(books.client, &books.journal.name, (entries, conditions), anyway).await?;
     match reach {
         Reach::EverySite => {}
-        Reach::Alone => {
-            books.host.warn(&format!("after the takeover, seq {} is in one site only", receipt.seq))
-        }
+        Reach::Alone => books
+            .host
+            .notify(Notice::OneSite, &format!("after the takeover, seq {} is in one site only", receipt.seq)),
         Reach::CityOnly => {
             let message = format!(
                 "seq {} is booked, but not at the remote site, so a takeover could lose it",
@@ -174,9 +175,10 @@ pub(super) async fn place_step(
         )
         .await
         {
-            Ok(_) => books
-                .host
-                .warn(&format!("another entry has the key {taken}, so the step takes the next number")),
+            Ok(_) => books.host.notify(
+                Notice::RecordIgnored,
+                &format!("another entry has the key {taken}, so the step takes the next number"),
+            ),
             // Another operator has just taken this step.
             Err(error) if once::is_key_used(&error) => {}
             Err(error) => return Err(error.into()),
@@ -185,7 +187,7 @@ pub(super) async fn place_step(
     placed
 }
 
-/// Passes each warning on once, however often a record is read or a step is planned.
+/// Passes each notice on once, however often a record is read or a step is planned.
 pub(super) struct Attempts<'a> {
     outer: Context<'a>,
     warned: Mutex<BTreeSet<String>>,
@@ -225,9 +227,11 @@ impl<'a> Attempts<'a> {
 }
 
 impl Host for Attempts<'_> {
-    fn warn(&self, message: &str) {
+    fn warn(&self, _: &str) {}
+
+    fn notify(&self, notice: Notice, message: &str) {
         if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert(message.to_owned()) {
-            self.outer.host.warn(message);
+            self.outer.host.notify(notice, message);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The entries and instructions of a settlement, from a session's positions. Pure.
 //!
-//! Invariants: the same positions give the same keys, ids and entries; two messages of a session share no id; every amount fits an ISO 20022
+//! Invariants: the same positions give the same keys, ids and entries; only a reissue shares ids with another message; every amount fits an ISO 20022
 //! message, because a larger one is split.
 
 use std::collections::BTreeMap;
@@ -65,6 +65,8 @@ pub(super) enum Which {
     Cover(usize),
     /// They get its late money. From 1.
     Repay(usize),
+    /// Transfers of other messages, with their ids and a new value date. From 1.
+    Reissue(usize, Leg),
 }
 
 impl Which {
@@ -72,9 +74,23 @@ impl Which {
     pub(super) const MAX_NUMBER: usize = 999;
 
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        let of_number =
-            |at| [Self::Leg(at, Leg::PayIn), Self::Leg(at, Leg::PayOut), Self::Cover(at), Self::Repay(at)];
+        let of_number = |at| {
+            [
+                Self::Leg(at, Leg::PayIn),
+                Self::Leg(at, Leg::PayOut),
+                Self::Cover(at),
+                Self::Repay(at),
+                Self::Reissue(at, Leg::PayIn),
+                Self::Reissue(at, Leg::PayOut),
+            ]
+        };
         (0..=Self::MAX_NUMBER).flat_map(of_number)
+    }
+
+    /// Whether the same step writes both.
+    pub(super) fn is_beside(self, other: Self) -> bool {
+        self == other
+            || matches!((self, other), (Self::Reissue(one, _), Self::Reissue(other, _)) if one == other)
     }
 
     /// Part of its file's name, and of what its id is derived from.
@@ -84,6 +100,7 @@ impl Which {
             Self::Leg(round, leg) => format!("difference-{round}-{}", leg.name()),
             Self::Cover(number) => format!("cover-{number}"),
             Self::Repay(number) => format!("repay-{number}"),
+            Self::Reissue(number, leg) => format!("reissue-{number}-{}", leg.name()),
         }
     }
 

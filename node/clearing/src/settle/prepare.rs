@@ -16,6 +16,7 @@ use super::books::{Books, refused, stage_in};
 use super::doubts::{of_payouts, of_value_date};
 use super::exposure::{Exposure, Settlement};
 use super::findings::{Findings, List, accept, name_step};
+use super::funding::of_funding;
 use super::instructions::{File, Out, instructions};
 use super::load::load;
 use super::order::Order;
@@ -23,9 +24,10 @@ use super::place::{Attempts, Conditions, may_stay_in_city};
 use super::plan::{Nets, Which, difference};
 use super::record::{Record, Terms};
 use super::restored::add_risk_of_restore;
-use super::risks::{of_funding, risks};
+use super::risks::risks;
 use super::sent::Sent;
 use super::stages::{Reached, add_files, after, settled_already};
+use crate::Notice;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo, append_geo};
@@ -65,23 +67,16 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
         }
         ensure_agreed(&books, (&currency, &record), order, &earlier)?;
         files(&books, &currency, &record, order.instructions())?.iter().try_for_each(File::check)?;
-        // The leader of a production journal cannot tell who has chosen a value date.
-        let is_date_given = if books.journal.production {
-            record.terms.value_date.is_some()
-        } else {
-            order.value_date.is_some()
-        };
-        let mut found =
-            assess(&books, (&sessions, &exposure), (&currency, &record, &nets), is_date_given).await?;
+        let mut found = assess(&books, (&sessions, &exposure), (&currency, &record, &nets)).await?;
         // The session may have been prepared without files, before the bank defaulted.
         let may_be_unsent = order.instructions().is_some() && earlier.there.legs(&currency).next().is_none();
         let pays_defaulter =
             payees(&left_of(&books, &currency, &record)?).any(|bank| exposure.is_in_default(&books, bank));
         if !(is_new || may_be_unsent && pays_defaulter) {
             // These instructions are out, whatever speaks against them now.
-            found.doubts.0.append(&mut found.risks.0);
+            found.demote_risks();
         }
-        found.warn_of_doubts(books.host);
+        found.tell_remarks(books.host);
         all_risks.extend(found.risks.by_doubt(&step_name(&books, &currency)));
         planned.push((currency, record, found.messages()));
     }
@@ -99,11 +94,18 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
                 place(&books, &exposure, &currency, record).await.map_err(|failure| after(&done, failure))?;
         }
         if replayed {
-            books.host.warn(&format!(
+            books.host.notify(Notice::DoneBefore, &format!(
                 "session {} was prepared in {currency} before, so the money may have moved: ask the central bank before you \
                  send the instructions again",
                 order.session
             ));
+        }
+        if let Some((number, ..)) = record.reissues().last() {
+            let why = format!(
+                "reissue {number} has replaced instructions of session {} in {currency}: do not send those again",
+                order.session
+            );
+            books.host.notify(Notice::DoneBefore, &why);
         }
         let write = |file: File| if order.dry_run { Ok(file.path) } else { file.write() };
         let written = files(&books, &currency, &record, order.instructions())
@@ -143,7 +145,7 @@ fn unsettled_currencies(
     if let (Some(first), true) = (settled.first(), currencies.is_empty()) {
         return Err(Failure::refused(first.clone()));
     }
-    settled.iter().for_each(|refusal| books.host.warn(&refusal.message));
+    settled.iter().for_each(|refusal| books.host.notify(Notice::DoneBefore, &refusal.message));
     Ok(currencies)
 }
 
@@ -152,16 +154,22 @@ pub(super) async fn assess(
     books: &Books<'_>,
     (sessions, exposure): (&[v1::Session], &Exposure),
     (currency, record, nets): (&str, &Record, &Nets),
-    is_date_given: bool,
 ) -> Result<Findings, Failure> {
     let (mut found, is_new) = (exposure.found.clone(), record.prepared.is_none());
+    let (left, date) = (left_of(books, currency, record)?, record.terms.value_date(&books.session));
+    // Instructions that are older than their PREPARED have their date already.
+    let is_date_open = is_new && record.terms.created_us.is_none();
+    if !left.is_empty() && record.reissues().next().is_none() {
+        let mut of_date = Findings::default();
+        of_value_date(books, sessions, date, is_new && record.terms.value_date.is_some(), &mut of_date);
+        if !is_date_open {
+            of_date.demote_risks();
+        }
+        found.extend(&of_date);
+    }
     if is_new {
         risks(books, sessions, currency, nets, &mut found.risks).await?;
-    }
-    of_funding(books, currency, &mut found.doubts).await?;
-    let (left, date) = (left_of(books, currency, record)?, record.terms.value_date(&books.session));
-    if !left.is_empty() {
-        of_value_date(books, date, is_new && is_date_given, &mut found);
+        of_funding(books, sessions, currency, &mut found.risks).await?;
     }
     of_payouts(books, exposure, (payees(&left), currency, date), &mut found);
     Ok(found)
@@ -197,9 +205,7 @@ pub async fn assess_prepared(
                 session.settlements.extend(other.record.settlement.clone());
             }
         }
-        let is_date_given = record.terms.value_date.is_some();
-        let mut risks =
-            assess(books, (&sessions, &exposure), (currency, &record, &nets), is_date_given).await?.risks;
+        let mut risks = assess(books, (&sessions, &exposure), (currency, &record, &nets)).await?.risks;
         add_risk_of_restore(books, &mut risks).await?;
         findings.extend(risks.by_doubt(&step_name(books, currency)));
         record.settlement = Some(v1::SessionSettlement {
@@ -315,7 +321,7 @@ fn ensure_agreed(
     let (session, date) = (books.session.number, record.terms.value_date(&books.session));
     if order.value_date.as_deref().is_some_and(|asked| asked != date) {
         let why = format!(
-            "session {session} was prepared in {currency} with the value date {date}, which never changes"
+            "session {session} was prepared in {currency} with the value date {date}; `tercet settle reissue` gives another to instructions that were not executed"
         );
         return Err(refused(Reason::SettlementMismatch, why));
     }
@@ -373,9 +379,10 @@ async fn place(
     let (seq, session) = (receipt.seq, books.session.number);
     match reach {
         Reach::EverySite => {}
-        Reach::Alone => {
-            books.host.warn(&format!("after the takeover, PREPARED (seq {seq}) is in one site only"))
-        }
+        Reach::Alone => books.host.notify(
+            Notice::OneSite,
+            &format!("after the takeover, PREPARED (seq {seq}) is in one site only"),
+        ),
         Reach::CityOnly => {
             let risk = format!("so a takeover could reopen session {session} and change its positions");
             let message = format!("PREPARED (seq {seq}) is not at the remote site, {risk}");

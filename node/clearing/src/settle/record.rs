@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! settle-S-CUR-prepared   payload {"settle":TERMS}, or none for the usual terms
-//! settle-S-CUR-step-N     a NOTE with {"cover":...} or {"repay":...}, or a SETTLEMENT entry that is RETRACTED or CORRECTED
+//! settle-S-CUR-step-N     a NOTE with {"cover":...}, {"repay":...} or {"reissue":...}, or a SETTLEMENT entry that is RETRACTED or CORRECTED
 //! ```
 //!
 //! Invariants: the record alone decides the bytes of every instruction; a step takes the first free number, so of two commands that have
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
 
-use super::deed::{Cover, Deed, Movement, Repay};
-use super::plan::{Nets, Subject};
+use super::deed::{Cover, Deed, Movement, Reissue, Repay};
+use super::plan::{Leg, Nets, Subject, Which};
 use super::suspect::Suspect;
 use super::waterfall::{Part, Shortfall};
 use crate::failure::{Failure, FailureKind};
@@ -169,6 +169,17 @@ impl Record {
 
     pub(super) fn all_repayments(&self) -> impl Iterator<Item = (usize, &Step, &Repay)> {
         self.counted(|deed| if let Deed::Repay(repay) = deed { Some(repay) } else { None })
+    }
+
+    pub(super) fn reissues(&self) -> impl Iterator<Item = (usize, &Step, &Reissue)> {
+        self.counted(|deed| if let Deed::Reissue(reissue) = deed { Some(reissue) } else { None })
+    }
+
+    /// When the debts are due. Only a reissue of all pay-ins moves that: a single bank that gets more time is overdue.
+    pub(super) fn due_date<'a>(&'a self, session: &'a v1::Session) -> &'a str {
+        let pay_in = Which::Leg(self.terms.sent.len(), Leg::PayIn).label();
+        let moved = self.reissues().filter(|(_, _, reissue)| reissue.unexecuted.contains(&pay_in)).last();
+        moved.map_or(self.terms.value_date(session), |(_, _, reissue)| &reissue.value_date)
     }
 
     pub(super) fn retractions(&self) -> impl Iterator<Item = (usize, &Step, &String)> {

@@ -17,6 +17,7 @@ use super::claims::note;
 use super::deed::{Deed, Distribution, Repay, Replaced};
 use super::doubts::of_payouts;
 use super::exposure::{Exposure, Item, Standing};
+use super::findings::Cause;
 use super::order::{Done, Order};
 use super::place::Attempts;
 use super::plan::Which;
@@ -24,6 +25,7 @@ use super::record::{Record, payload};
 use super::step::Task;
 use super::trust::{against_author, describe};
 use super::waterfall::{Part, give_back};
+use crate::Notice;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::{once, records};
@@ -152,7 +154,7 @@ async fn attempt(context: Context<'_>, order: &Order, args: &RepayOrder) -> Resu
         None => None,
     };
     let number = task.record.all_repayments().count() + 1;
-    let (value_date, reference) = (task.value_date(Which::Repay(number)), args.reference.clone());
+    let (value_date, reference) = (task.value_date(Which::Repay(number)).await?, args.reference.clone());
     let asked = Repay {
         value_date,
         bank: bank.clone(),
@@ -222,7 +224,7 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
     }
     for Distribution { bank, parts } in &repay.set_off {
         let amount = books.money(parts.iter().map(|part| i128::from(part.amount)).sum::<i128>(), currency);
-        found.doubts.push(format!(
+        found.remark(Notice::CoverRule, Cause::Covered, format!(
             "{} has not paid what it owes in this session, so {amount} of its part goes to those who covered for it",
             quote(bank)
         ));
@@ -238,8 +240,8 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
                 "this is repayment {number} again, at seq {}, which was reversed",
                 step.stored.seq
             ));
-        } else {
-            found.doubts.push(format!(
+        } else if record.repayments().all(|(later, ..)| later < number) {
+            found.risks.push(format!(
                 "repayment {number} was reversed, so the central bank must not have executed its instruction"
             ));
         }
@@ -248,8 +250,7 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
     let settles = |one: &v1::SessionSettlement| plain(&one.reference) == plain(&repay.reference);
     if let Some(settled) = sessions.iter().find(|session| session.settlements.iter().any(settles)) {
         // That money is spent, and a repayment's instruction cannot be taken back.
-        let list = if books.journal.production { &mut found.risks } else { &mut found.doubts };
-        list.push(format!(
+        found.risks.push(format!(
             "{} is the reference of the settlement of session {}",
             quote(&repay.reference),
             settled.number
@@ -270,8 +271,7 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
     exposure.items.retain(|item| {
         (item.session, item.currency.as_str(), &item.standing) != (session, currency, &Standing::Covered)
     });
-    found.risks.0.append(&mut exposure.found.risks.0);
-    found.doubts.0.append(&mut exposure.found.doubts.0);
+    found.extend(&exposure.found);
     let nets = repay.nets();
     let payees = || nets.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str());
     of_payouts(books, &exposure, (payees(), currency, &repay.value_date), found);
@@ -311,7 +311,7 @@ async fn mark_reference(task: &mut Task<'_>, repay: &Repay) -> Result<Vec<v1::En
                 used.seq
             ));
         }
-        _ => task.found.doubts.push(format!(
+        _ => task.found.risks.push(format!(
             "{} is no operator's record, so it is not known whether another session has this reference",
             describe(&used)
         )),

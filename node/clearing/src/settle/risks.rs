@@ -2,6 +2,7 @@
 //!
 //! The search for the latter goes back to the newest earlier session that is settled. Whoever settled that has judged what came before it.
 
+use tercet_ledger::floors::DefaultFloors;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -15,7 +16,7 @@ use crate::context::Work;
 use crate::failure::Failure;
 
 /// So many accounts are named.
-const ACCOUNTS_SHOWN: usize = 10;
+pub(super) const ACCOUNTS_SHOWN: usize = 10;
 
 /// Adds each risk of preparing the session in a currency. `nets` are its own, by account.
 pub(super) async fn risks(
@@ -26,11 +27,7 @@ pub(super) async fn risks(
     risks: &mut List,
 ) -> Result<(), Failure> {
     let is_capped = |(name, net): (&String, &i128)| {
-        *net > 0
-            && books
-                .banks
-                .get(name)
-                .is_some_and(|account| books.journal.production || floor_of(account, currency).is_some())
+        *net > 0 && books.banks.get(name).is_some_and(|account| floor_of(books, account, currency).is_some())
     };
     let has_postings = |account: &&v1::Account| {
         balance_of(account, currency).is_some_and(|balance| balance.debits != "0" || balance.credits != "0")
@@ -112,7 +109,7 @@ async fn beyond_caps(
     let mut count = 0;
     for (name, payout) in &payouts {
         let Some(account) = books.banks.get(name) else { continue };
-        let Some(short) = short_by(account, currency, *payout, books.journal.production.then_some(0))? else {
+        let Some(short) = short_by(account, currency, *payout, floor_of(books, account, currency))? else {
             continue;
         };
         count += 1;
@@ -136,38 +133,9 @@ async fn beyond_caps(
     Ok(())
 }
 
-/// Warns if the participants are paid more than they pay in. The clearing house would have to bring that money.
-pub(super) async fn of_funding(books: &Books<'_>, currency: &str, doubts: &mut List) -> Result<(), Failure> {
-    /// Maximum size of a session that is read to name the accounts.
-    const ENTRIES_READ_MAX: u64 = 100_000;
-    let excess: i128 = books.by_participant(currency)?.values().sum();
-    if excess <= 0 {
-        return Ok(());
-    }
-    let mut debited = Vec::new();
-    if books.session.entries <= ENTRIES_READ_MAX {
-        let others =
-            books.sum_entries(&books.session, currency, |account| !books.banks.contains_key(account)).await?;
-        debited.extend(others.into_iter().filter(|(_, net)| *net < 0));
-        debited.sort_by_key(|(_, net)| *net);
-    }
-    let shown = |(account, net): &(String, i128)| {
-        let participant =
-            Some(books.names.participant(account)).filter(|name| books.accounts_of(name).next().is_some());
-        let alias = participant.map(|name| format!(", another name of {}", quote(&name))).unwrap_or_default();
-        format!(": {} from {}{alias}", books.money(-net, currency), quote(account))
-    };
-    let why = format!(
-        "the pay-outs exceed the pay-ins by {}, so no bank funds that. It was paid from accounts that belong to no position{}",
-        books.money(excess, currency),
-        debited.iter().take(ACCOUNTS_SHOWN).map(shown).collect::<String>()
-    );
-    doubts.add(Cause::Unfunded, why).amount(books.session.number, currency, excess);
-    Ok(())
-}
-
-fn floor_of(account: &v1::Account, currency: &str) -> Option<i64> {
-    account.rule.as_ref()?.limits.iter().find(|limit| limit.currency == currency)?.floor
+/// None: it is unlimited.
+fn floor_of(books: &Books<'_>, account: &v1::Account, currency: &str) -> Option<i64> {
+    DefaultFloors::of_journal(&books.journal).floor(account.rule.as_ref()?, currency)
 }
 
 /// How far a payout would take an account below its floor, if it would.
@@ -175,11 +143,9 @@ fn short_by(
     account: &v1::Account,
     currency: &str,
     payout: i128,
-    default_floor: Option<i64>,
+    floor: Option<i64>,
 ) -> Result<Option<i128>, Failure> {
-    let Some((floor, balance)) =
-        floor_of(account, currency).or(default_floor).zip(balance_of(account, currency))
-    else {
+    let Some((floor, balance)) = floor.zip(balance_of(account, currency)) else {
         return Ok(None);
     };
     let after = minor_units(&balance.balance)? - minor_units(&balance.held_debits)? - payout;
@@ -201,10 +167,8 @@ mod tests {
             (Some(-100), 0, 1, 100, Some(1)),
             (Some(0), 100, 0, 100, None),
         ] {
-            let limits = vec![v1::Limit { currency: "CNY".into(), floor, ceiling: None }];
             let (balance, held_debits) = (i32::to_string(&balance), i32::to_string(&held));
             let account = v1::Account {
-                rule: Some(v1::AccountRule { limits, ..Default::default() }),
                 balances: vec![v1::Balance {
                     currency: "CNY".into(),
                     balance,
@@ -213,7 +177,7 @@ mod tests {
                 }],
                 ..Default::default()
             };
-            assert_eq!(short_by(&account, "CNY", payout, None).unwrap(), short, "{account:?}");
+            assert_eq!(short_by(&account, "CNY", payout, floor).unwrap(), short, "{account:?}");
         }
     }
 
@@ -222,6 +186,7 @@ mod tests {
         let mut books = Books::example(Vec::new());
         let mut risks = List::default();
         assert!(accept(&books, &risks.by_doubt("a step")).await.is_ok());
+        books.dry_run = true;
         risks.add(Cause::BeyondCap, "a risk".into());
         for (named, is_accepted) in [("", false), ("value-date", false), ("beyond-cap", true)] {
             books.overrides.doubts = Vec::from_iter(crate::overrides::Doubt::named(named));

@@ -21,6 +21,8 @@ use super::plan::{Leg, Nets, Which};
 use crate::amounts::digits_of;
 use crate::failure::Failure;
 
+const PACS_009: &[u8] = b"pacs.009";
+
 /// A transaction of a pacs.009, as far as it is compared.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Instructed {
@@ -97,13 +99,15 @@ impl Sent {
             if (only_own && !is_own) || name.starts_with('.') || !path.is_file() {
                 continue;
             }
-            let read = |bytes: Vec<u8>| {
-                if is_own || Form::of(&bytes) == Form::Xml { read_xml(bytes) } else { Ok(Vec::new()) }
-            };
-            match load(&path).and_then(read) {
-                Ok(messages) => messages.iter().for_each(|message| self.add(books, message)),
-                Err(error) if is_own => return Err(fault(&path, &error)),
-                Err(error) => books.host.warn(&format!("{}; the file is passed over", fault(&path, &error))),
+            let bytes = load(&path).map_err(|error| fault(&path, &error))?;
+            // Other files may lie beside the instructions, but one that cannot be read must not pass for "not sent".
+            let may_instruct = is_own || bytes.windows(PACS_009.len()).any(|part| part == PACS_009);
+            if is_own || Form::of(&bytes) == Form::Xml {
+                match read_xml(bytes) {
+                    Ok(messages) => messages.iter().for_each(|message| self.add(books, message)),
+                    Err(error) if may_instruct => return Err(fault(&path, &error)),
+                    Err(_) => {}
+                }
             }
         }
         Ok(())
@@ -211,12 +215,29 @@ impl Sent {
         }
     }
 
+    fn has_reissue_without_original(&self, currency: &str) -> bool {
+        let uetrs = |is_reissue: bool| -> BTreeSet<&str> {
+            let messages = self
+                .messages(currency)
+                .filter(|(which, _)| matches!(which, Which::Reissue(..)) == is_reissue);
+            messages.flat_map(|(_, read)| &read.transfers).map(|one| one.uetr.as_str()).collect()
+        };
+        !uetrs(true).is_subset(&uetrs(false))
+    }
+
     /// What each round has paid to the participants. Refuses messages that no positions would give.
     pub(super) fn rounds(&self, books: &Books<'_>, currency: &str) -> Result<Vec<Nets>, Failure> {
         let (subject, mut rounds) = (books.subject(currency), Vec::<Nets>::new());
         let mut spellings: HashMap<String, BTreeSet<&str>> = HashMap::new();
         for bank in books.banks.values().map(participant_of) {
             spellings.entry(as_read(bank)).or_default().insert(bank);
+        }
+        if self.has_reissue_without_original(currency) {
+            let why = format!(
+                "{}: a reissue for session {} is there, but not all that it replaces: give the first instructions, too",
+                self.place, subject.session
+            );
+            return Err(refused(Reason::SettlementMismatch, why));
         }
         for (which, read) in self.legs(currency) {
             let Which::Leg(round, leg) = which else { continue };

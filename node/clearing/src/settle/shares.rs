@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use tercet_iso20022::table::{self, Cause, Column, DecimalMark, Fault, Kind, Options, Table, TableError};
+use tercet_iso20022::table::{
+    self, Cause, Column, DecimalMark, Fault, Kind, Options, Table, TableError, Warning,
+};
 use tercet_proto::text::quote;
 
 use super::books::{Books, participant_of};
@@ -55,7 +57,7 @@ fn in_either_notation(bytes: &[u8], options: &Options) -> Option<(Vec<Share>, u8
     is_alike.then_some(small)
 }
 
-/// The rows of a file, and what its user must know of it.
+/// The rows of a file, and why they may be wrong.
 fn read(bytes: &[u8], options: &Options) -> Result<(Vec<Share>, Vec<String>), String> {
     let table = table::read(bytes, &COLUMNS, options).map_err(|error: TableError| error.to_string())?;
     let (rows, digits) = match rows_of(&table) {
@@ -65,7 +67,12 @@ fn read(bytes: &[u8], options: &Options) -> Result<(Vec<Share>, Vec<String>), St
         read => read,
     }
     .map_err(|fault| fault.to_string())?;
-    let mut warnings: Vec<String> = table.warnings().iter().map(ToString::to_string).collect();
+    let mut warnings: Vec<String> = table
+        .warnings()
+        .iter()
+        .filter(|it| !matches!(it, Warning::OtherSheets(_)))
+        .map(ToString::to_string)
+        .collect();
     let shares = || rows.iter().filter_map(|(line, _, weight)| Some((*line, weight.filter(|it| it.0 != 0)?)));
     if shares().any(|(_, (_, is_percentage))| is_percentage) {
         if let Some((line, _)) = shares().find(|(_, (_, is_percentage))| !is_percentage) {
@@ -85,12 +92,15 @@ fn read(bytes: &[u8], options: &Options) -> Result<(Vec<Share>, Vec<String>), St
     Ok((rows, warnings))
 }
 
-/// Reads a table with the columns `participant` and `share`.
-pub(super) fn shares(books: &Books<'_>, path: &Path, options: &Options) -> Result<Weights, Failure> {
+/// Reads a table with the columns `participant` and `share`. Also returns why the shares may be wrong.
+pub(super) fn shares(
+    books: &Books<'_>,
+    path: &Path,
+    options: &Options,
+) -> Result<(Weights, Vec<String>), Failure> {
     let in_file = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     let bytes = std::fs::read(path).map_err(|error| Failure::failed(in_file(&error)))?;
     let (rows, warnings) = read(&bytes, options).map_err(|why| Failure::input(in_file(&why)))?;
-    warnings.iter().for_each(|warning| books.host.warn(&in_file(warning)));
     let (banks, mut shares) =
         (books.banks.values().map(participant_of).collect::<BTreeSet<_>>(), Weights::new());
     for (line, name, weight) in rows {
@@ -104,7 +114,7 @@ pub(super) fn shares(books: &Books<'_>, path: &Path, options: &Options) -> Resul
         };
         return Err(Failure::input(in_file(&format!("line {line}: {} {why}", quote(bank)))));
     }
-    Ok(shares)
+    Ok((shares, warnings.iter().map(|warning| in_file(warning)).collect()))
 }
 
 #[cfg(test)]

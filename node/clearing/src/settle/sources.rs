@@ -2,10 +2,11 @@
 //!
 //! Invariant: a name that is not understood refuses the command; it never just leaves somebody out.
 
+use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 
-use super::books::{Books, balance_of, participant_of, refused};
+use super::books::{Books, balance_of, participant_of, refused, stated_floor};
 use super::claims::is_own;
 use super::waterfall::{Source, two_largest};
 use crate::amounts::minor_units;
@@ -23,10 +24,7 @@ pub(super) fn sources(books: &Books<'_>, currency: &str, names: &[String]) -> Re
         if sources.iter().any(|source| source.account == *name) {
             return Err(Failure::input(format!("--from names {} twice", quote(name))));
         }
-        let mut holds = -i128::from(floor_of(books, name, currency));
-        if let Some(row) = balance_of(account, currency) {
-            holds += minor_units(&row.balance)? - minor_units(&row.held_debits)?;
-        }
+        let holds = balance_in(books, name, currency)? - i128::from(floor_of(books, name, currency));
         let owner = books.participant_named(participant_of(account));
         let owner = Some(owner.as_str()).filter(|owner| !owner.is_empty());
         let is_bank = owner.is_some_and(|owner| books.accounts_of(owner).next().is_some());
@@ -42,15 +40,16 @@ pub(super) fn sources(books: &Books<'_>, currency: &str, names: &[String]) -> Re
     Ok(sources)
 }
 
-/// The balance that a source has to keep.
+/// The balance that a source has to keep. An unlimited one gives only what it holds.
 pub(super) fn floor_of(books: &Books<'_>, source: &str, currency: &str) -> i64 {
-    let mut limits = books
-        .internal
-        .get(source)
-        .into_iter()
-        .flat_map(|account| &account.rule)
-        .flat_map(|rule| &rule.limits);
-    limits.find(|limit| limit.currency == currency).and_then(|limit| limit.floor).unwrap_or(0)
+    let floor = books.internal.get(source).and_then(|account| stated_floor(account, currency));
+    floor.filter(|floor| *floor != NO_FLOOR).unwrap_or(0)
+}
+
+/// What a source holds, without held debits.
+pub(super) fn balance_in(books: &Books<'_>, source: &str, currency: &str) -> Result<i128, Failure> {
+    let row = books.internal.get(source).and_then(|account| balance_of(account, currency));
+    row.map_or(Ok(0), |row| Ok(minor_units(&row.balance)? - minor_units(&row.held_debits)?))
 }
 
 /// A bank that has to pay in. Amounts are in minor units.

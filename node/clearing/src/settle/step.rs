@@ -1,4 +1,4 @@
-//! Carries out a cover or a repayment: checks it against the files that exist, books it, and writes its instructions and notices.
+//! Carries out a cover, a repayment or a reissue: checks it against the files that exist, books it, and writes its instructions and notices.
 //!
 //! Invariants: its files are written only after it is placed, and from the journal's record; a repetition appends nothing.
 
@@ -12,14 +12,15 @@ use super::claims::entries;
 use super::deed::Deed;
 use super::doubts::{of_value_date, usual_date};
 use super::findings::{Findings, name_step};
-use super::instructions::{File, Out, instructions, to_cancel};
+use super::instructions::{File, Out, instructions, newest, to_cancel};
 use super::load::load;
 use super::notices::Notices;
 use super::order::{Done, Order};
 use super::place::{Conditions, confirm, place_step};
-use super::plan::Which;
-use super::record::Record;
+use super::plan::{Leg, Which};
+use super::record::{Record, Step};
 use super::sent::Sent;
+use crate::Notice;
 use crate::amounts::digits_of;
 use crate::failure::{Failure, FailureKind};
 use crate::typed;
@@ -61,16 +62,33 @@ impl<'a> Task<'a> {
     }
 
     /// The value date of a new step.
-    pub(super) fn value_date(&mut self, which: Which) -> String {
-        let sent = || self.sent.get(self.currency, which)?.date.clone();
+    pub(super) async fn value_date(&mut self, which: Which) -> Result<String, Failure> {
+        let sent = self
+            .sent
+            .messages(self.currency)
+            .find(|(other, _)| other.is_beside(which))
+            .and_then(|(_, read)| read.date.clone());
         let date = self
             .order
             .value_date
             .clone()
-            .or_else(sent)
+            .or_else(|| sent.clone())
             .unwrap_or_else(|| usual_date(self.books, &self.record));
-        of_value_date(self.books, &date, self.order.value_date.is_some(), &mut self.found);
-        date
+        match sent {
+            None => {
+                let sessions = self.books.sessions().await?;
+                of_value_date(self.books, &sessions, &date, self.order.value_date.is_some(), &mut self.found);
+            }
+            Some(sent) if sent == date => {}
+            Some(sent) => {
+                let why = format!(
+                    "{}: this step was sent with the value date {sent}; first repeat it as it was taken",
+                    self.sent.place
+                );
+                return Err(refused(Reason::SettlementMismatch, why));
+            }
+        }
+        Ok(date)
     }
 
     /// Whether the command asks for no other value date.
@@ -83,19 +101,23 @@ impl<'a> Task<'a> {
         let Some(out) = order.instructions() else { return Ok(Vec::new()) };
         let (all, mut files) = (instructions(books, currency, record)?, Vec::new());
         if let Some((_, _, cover)) = record.covers().find(|(number, ..)| Which::Cover(*number) == which) {
-            files.push(File::of_cancelled(
-                books,
-                (currency, which),
-                &to_cancel(&all, &cover.shortfalls),
-                out,
-            )?);
+            // The central bank knows a transfer by the message that had it last.
+            let is_this =
+                |step: &&Step| matches!(&step.deed, Deed::Cover(other) if std::ptr::eq(other, cover));
+            let earlier = record.steps.iter().take_while(|step| !is_this(step));
+            let reissues = earlier.filter(|step| matches!(step.deed, Deed::Reissue(_))).count();
+            let newest = newest(
+                all.iter().filter(|one| !matches!(one.which, Which::Reissue(number, _) if number > reissues)),
+            );
+            let mut cancelled = to_cancel(&all, &cover.shortfalls);
+            for (message, one, _) in &mut cancelled {
+                *message = newest.get(one.uetr.as_str()).map_or(*message, |last| last.which);
+            }
+            files.push(File::of_cancelled(books, (currency, which), &cancelled, out)?);
         }
-        files.extend(
-            all.iter()
-                .find(|one| one.which == which)
-                .map(|one| File::of(books, currency, one, out))
-                .transpose()?,
-        );
+        for one in all.iter().filter(|one| one.which.is_beside(which)) {
+            files.push(File::of(books, currency, one, out)?);
+        }
         Ok(files)
     }
 
@@ -103,15 +125,18 @@ impl<'a> Task<'a> {
     async fn ensure_not_sent_otherwise(&self, planned: &Record, which: Which) -> Result<(), Failure> {
         let Self { books, currency, sent, .. } = self;
         self.order.after_restore.ensure_given(books).await?;
-        let is_sent = |other| other == which && sent.get(currency, which).is_some();
+        let is_sent = |other: Which| other.is_beside(which) && sent.get(currency, other).is_some();
         if let Some(difference) =
             sent.difference(books, currency, &instructions(books, currency, planned)?, is_sent)
         {
             let why = format!("{}: {difference}; first repeat that step as it was taken", sent.place);
             return Err(refused(Reason::SettlementMismatch, why));
         }
-        if is_sent(which) {
-            books.host.warn(&format!("{} was sent before the restore: do not send it again", which.label()));
+        for (other, _) in sent.messages(currency).filter(|(other, _)| other.is_beside(which)) {
+            books.host.notify(
+                Notice::DoneBefore,
+                &format!("{} was sent before the restore: do not send it again", other.label()),
+            );
         }
         Ok(())
     }
@@ -125,7 +150,8 @@ impl<'a> Task<'a> {
         let Self { order, books, currency, .. } = self;
         let (mut record, mut request) = (self.record.clone(), Vec::new());
         if let Some((deed, more)) = new {
-            if matches!(which, Which::Cover(number) | Which::Repay(number) if number > Which::MAX_NUMBER) {
+            if matches!(which, Which::Cover(number) | Which::Repay(number) | Which::Reissue(number, _) if number > Which::MAX_NUMBER)
+            {
                 return Err(Failure::new(
                     FailureKind::Refused,
                     format!("a session has at most {} such steps", Which::MAX_NUMBER),
@@ -149,7 +175,7 @@ impl<'a> Task<'a> {
             order.after_restore.record(books).await?;
             if let Some(step) = step_of(&record, which).filter(|_| replayed) {
                 confirm(books, step).await?;
-                books.host.warn(
+                books.host.notify(Notice::DoneBefore,
                     "this was done before, so the money may have moved: ask the central bank before you send the instructions again",
                 );
             } else {
@@ -217,10 +243,11 @@ fn ensure_before_final(record: &Record, which: Which) -> Result<(), Failure> {
     Err(Failure::new(FailureKind::InPart, why))
 }
 
-fn step_of(record: &Record, which: Which) -> Option<&super::record::Step> {
+fn step_of(record: &Record, which: Which) -> Option<&Step> {
     let covers = record.covers().map(|(number, step, _)| (Which::Cover(number), step));
     let repayments = record.repayments().map(|(number, step, _)| (Which::Repay(number), step));
-    covers.chain(repayments).find(|(other, _)| *other == which).map(|(_, step)| step)
+    let reissues = record.reissues().map(|(number, step, _)| (Which::Reissue(number, Leg::PayIn), step));
+    covers.chain(repayments).chain(reissues).find(|(other, _)| other.is_beside(which)).map(|(_, step)| step)
 }
 
 #[cfg(test)]

@@ -14,9 +14,11 @@ use super::deed::{Cover, Deed, Repay};
 use super::doubts::{of_payouts, of_value_date, usual_date};
 use super::exposure::{Exposure, Settlement};
 use super::findings::Findings;
-use super::instructions::{File, Out, instructions, to_cancel};
+use super::funding::{may_lack_funds, unfunded_payers};
+use super::instructions::{File, Out, instructions, last_value_date, to_cancel};
 use super::plan::{Nets, credit_of};
 use super::record::{Record, Terms};
+use super::reissue::{Choice, ReissueOrder, choose};
 use super::sent::Sent;
 use super::shares::shares;
 use super::sources::{cover_two, sources};
@@ -181,7 +183,9 @@ fn a_source_gives_what_it_holds_above_its_floor_and_only_once() {
     for names in ["fund,of-A,fund", "typo", "A", "cover:cash", "share:B"] {
         assert_eq!(from(&books, names), None, "{names}");
     }
-    for (currency, floor, holds) in [("CNY", 40, 203), ("CNY", 300, 0), ("USD", 40, 243)] {
+    for (currency, floor, holds) in
+        [("CNY", 40, 203), ("CNY", 300, 0), ("USD", 40, 243), ("CNY", i64::MIN, 243)]
+    {
         let fund = books.internal.get_mut("fund").unwrap();
         let limit = v1::Limit { currency: currency.into(), floor: Some(floor), ceiling: None };
         (fund.rule.as_mut().unwrap().limits, fund.balances[0].held_debits) = (vec![limit], "7".into());
@@ -202,7 +206,7 @@ fn a_table_of_shares_is_taken_whole_or_refused() {
     for (row, weights) in [("C,0", Some(vec![20_000, 0])), ("C,-1", None), ("B,1", None), ("X,1", None)] {
         std::fs::write(&file, format!("participant,share\nB,2\n{row}\n")).unwrap();
         assert_eq!(
-            shares(&books, file.path(), &Default::default()).ok().map(|all| all.into_values().collect()),
+            shares(&books, file.path(), &Default::default()).ok().map(|(all, _)| all.into_values().collect()),
             weights,
             "{row}"
         );
@@ -252,14 +256,14 @@ fn after_a_restore_only_the_difference_from_the_sent_files_is_instructed() {
 
 #[test]
 fn a_payout_to_a_bank_with_covered_or_overdue_debt_needs_anyway() {
-    for (claim, status, net, due, (risks, doubts)) in [
+    for (claim, status, net, due, (risks, remarks)) in [
         (0, Status::Open, -1, None, (0, 0)),
         (-1, Status::Open, 1, None, (1, 0)),
         (0, Status::Open, -1, Some("2026-01-04"), (1, 0)),
         (0, Status::Open, 1, Some("2026-01-04"), (0, 0)),
         (0, Status::Open, -1, Some("2026-01-05"), (0, 1)),
         (0, Status::Frozen, -1, None, (1, 0)),
-        (0, Status::Frozen, 1, None, (0, 1)),
+        (0, Status::Frozen, 1, None, (1, 0)),
     ] {
         let (mut books, mut found) = (books(&POSITIONS), Findings::default());
         books.banks.get_mut("B").unwrap().rule.as_mut().unwrap().set_status(status);
@@ -274,7 +278,7 @@ fn a_payout_to_a_bank_with_covered_or_overdue_debt_needs_anyway() {
             Settlement { session: session(3, &[]), currency: "USD".into(), positions: Nets::new(), record };
         let exposure = Exposure::of(&books.names, &[unsettled, covered]);
         of_payouts(&books, &exposure, (["B"].into_iter(), "CNY", "2026-01-05"), &mut found);
-        assert_eq!((found.risks.0.len(), found.doubts.0.len()), (risks, doubts), "{found:?}");
+        assert_eq!((found.risks.0.len(), found.remarks.len()), (risks, remarks), "{found:?}");
     }
 }
 
@@ -284,9 +288,9 @@ fn a_value_date_before_the_session_or_over_14_days_ahead_needs_anyway() {
     assert_eq!(usual_date(&books, &Record::default()), "2026-01-06");
     for (date, risks) in [("2026-01-04", 1), ("2026-01-05", 0), ("2026-01-20", 0), ("2026-01-21", 1)] {
         let mut found = Findings::default();
-        of_value_date(&books, date, false, &mut found);
+        of_value_date(&books, &[], date, false, &mut found);
         assert!(found.risks.0.is_empty(), "{date}");
-        of_value_date(&books, date, true, &mut found);
+        of_value_date(&books, &[], date, true, &mut found);
         assert_eq!(found.risks.0.len(), risks, "{date}");
     }
 }
@@ -307,4 +311,83 @@ fn a_session_is_settled_in_each_currency_in_which_banks_have_paid() {
         );
         assert!(books.currency(None).is_err());
     }
+}
+
+#[test]
+fn only_deposits_and_accounts_that_hold_the_money_fund_a_payout() {
+    use v1::entry::Kind::{Adjustment, Payment};
+    let mut books = books(&POSITIONS);
+    books.transit.insert("deposits".into());
+    let posting = |(account, credit): &(&str, i64)| v1::Posting {
+        account: (*account).into(),
+        side: if *credit < 0 { v1::posting::Side::Debit } else { v1::posting::Side::Credit }.into(),
+        amount: credit.abs(),
+        currency: "CNY".into(),
+    };
+    for (kind, postings, expected) in [
+        (Adjustment, &[("deposits", -5), ("B", 5)][..], false),
+        (Payment, &[("deposits", -5), ("B", 5)], true),
+        (Adjustment, &[("fund", -5), ("B", 5)], true),
+        (Payment, &[("wallet", -5), ("pool", 5), ("A", -5), ("B", 5)], false),
+    ] {
+        let entry = v1::Entry {
+            kind: kind.into(),
+            postings: postings.iter().map(posting).collect(),
+            ..Default::default()
+        };
+        assert_eq!(may_lack_funds(&books, &entry, postings[0].0, "CNY"), expected, "{postings:?}");
+    }
+    let paid = nets(&[("fund", -5), ("of-A", 3), ("undeclared", -9)]);
+    assert_eq!(unfunded_payers(&books, "CNY", &paid, 250), [("undeclared", 9)]);
+    assert_eq!(unfunded_payers(&books, "CNY", &paid, 251), [("undeclared", 9), ("fund", 5)]);
+    books.internal.extend([named(account("equity", "", -1))]);
+    assert_eq!(unfunded_payers(&books, "CNY", &paid, 0).len(), 2);
+    books.internal.extend([named(account("tercet-fees:fund", "", 0))]);
+    assert_eq!(unfunded_payers(&books, "CNY", &paid, 0).len(), 1);
+}
+
+#[test]
+fn a_reissue_keeps_the_ids_omits_what_is_cancelled_and_is_not_repeated() {
+    let books = books(&POSITIONS);
+    let [cover, _] = default_of_a(&books, 1);
+    let record = Record::default().with(cover);
+    let ask = |record: &Record, names: &[&str], date: &str| {
+        let args = ReissueOrder {
+            unexecuted: names.iter().map(|&name| name.into()).collect(),
+            reason: "closed".into(),
+        };
+        choose(&instructions(&books, "CNY", record).unwrap(), record, &args, date).ok()
+    };
+    let both = ["pay-in", "pay-out"];
+    let Some(Choice::New(first)) = ask(&record, &both, "2026-01-07") else { panic!("it is new") };
+    let once = record.with(Deed::Reissue(first.clone()));
+    assert_eq!(
+        instructed(&books, &once)[3..],
+        ["reissue-1-pay-in: D>TERCET 300", "reissue-1-pay-out: TERCET>B 900, TERCET>C 400"]
+    );
+    let all = instructions(&books, "CNY", &once).unwrap();
+    assert_eq!(all[4].transfers[0].uetr, all[1].transfers[0].uetr);
+    assert_eq!(ask(&once, &both, "2026-01-07"), Some(Choice::Repeats(1, first)));
+    assert_eq!(once.due_date(&books.session), "2026-01-07");
+
+    let (of_a, to_b) = (&all[0].transfers[0].uetr, &all[1].transfers[0].uetr);
+    for (names, date) in [([&**of_a], "2026-01-08"), (["repay-1"], "2026-01-08"), (["cover-1"], "2026-01-06")]
+    {
+        assert_eq!(ask(&once, &names, date), None, "{names:?}");
+    }
+    let Some(Choice::New(second)) = ask(&once, &[to_b], "2026-01-08") else { panic!("it is new") };
+    let twice = once.with(Deed::Reissue(second));
+    assert_eq!(instructed(&books, &twice)[5..], ["reissue-2-pay-out: TERCET>B 900"]);
+    assert_eq!(last_value_date(&books, "CNY", &twice).unwrap(), "2026-01-08");
+    assert_eq!(ask(&twice, &both, "2026-01-07"), None, "it is replaced");
+    let settled = Record { settlement: session(2, &[Stage::Final]).settlements.pop(), ..twice.clone() };
+    assert_eq!(ask(&settled, &both, "2026-01-09"), None);
+
+    // After a restore, a reissue alone does not show what was sent.
+    let folder = tempfile::tempdir().unwrap();
+    write(&books, &twice, folder.path());
+    let rounds = || Sent::read(&books, &[folder.path().to_owned()]).unwrap().rounds(&books, "CNY").ok();
+    assert_eq!(rounds(), Some(vec![nets(&POSITIONS)]));
+    std::fs::remove_file(folder.path().join("j-2-CNY-pay-out.pacs009.xml")).unwrap();
+    assert_eq!(rounds(), None);
 }

@@ -16,6 +16,7 @@ use tercet_storage::mutants::Mutant;
 use super::books::Books;
 use super::claims::note;
 use super::record::payload;
+use crate::Notice;
 use crate::failure::Failure;
 use crate::once::{self, is_refused_as, numbered};
 use crate::records::decision_prefix;
@@ -50,7 +51,7 @@ async fn read_table(books: &Books<'_>) -> Result<Option<Table>, Failure> {
     }
 }
 
-/// Why an entry cannot be an operator's. None: it can, perhaps with a warning.
+/// Why an entry cannot be an operator's. None: it can, perhaps with a notice.
 pub(super) async fn against_author(
     books: &Books<'_>,
     stored: &v1::StoredEntry,
@@ -63,17 +64,31 @@ pub(super) async fn against_author(
     match author_in(table, &books.journal.name, &stored.author) {
         Author::Operator => {}
         Author::Writer => return Ok(Some(format!("its author {author} is only a writer"))),
-        Author::Unknown if stored.author.is_empty() => {
-            books.host.warn(&format!("{} is trusted, although it has no author", describe(stored)))
-        }
+        Author::Unknown if stored.author.is_empty() => books.host.notify(
+            Notice::RecordUnchecked,
+            &format!("{} is trusted, although it has no author", describe(stored)),
+        ),
         Author::Unknown => {
-            books.host.warn(&format!(
-                "{} is trusted, although its author {author} is not known to be a clearing operator",
-                describe(stored)
-            ));
+            books.host.notify(
+                Notice::RecordUnchecked,
+                &format!(
+                    "{} is trusted, although its author {author} is not known to be a clearing operator",
+                    describe(stored)
+                ),
+            );
         }
     }
     Ok(None)
+}
+
+/// Whether nothing vouches for a record: its author is unknown, nobody has accepted it, and it may be from before its key was reserved.
+pub(super) async fn is_unvouched(books: &Books<'_>, stored: &v1::StoredEntry) -> Result<bool, Failure> {
+    let table = books.access.get_or_try_init(|| read_table(books)).await?;
+    let is_unknown = table
+        .as_ref()
+        .is_some_and(|it| author_in(it, &books.journal.name, &stored.author) == Author::Unknown);
+    let was_reserved = books.journal.production && stored.seq > books.journal.production_from;
+    Ok(is_unknown && !was_reserved && decision_on(books, stored.seq).await?.is_none())
 }
 
 /// Names an entry in a message.
@@ -97,7 +112,7 @@ pub(super) async fn newest_note<T: for<'de> Deserialize<'de>>(
                 Some(why) => why,
             },
         };
-        books.host.warn(&format!("{} is ignored: {why}", describe(stored)));
+        books.host.notify(Notice::RecordIgnored, &format!("{} is ignored: {why}", describe(stored)));
     }
     Ok((None, next_key))
 }

@@ -3,6 +3,7 @@
 mod args;
 mod check;
 mod default;
+mod reissue;
 mod report;
 
 use std::path::PathBuf;
@@ -31,6 +32,8 @@ pub(crate) enum SettleCommand {
     Prepare(PrepareArgs),
     /// Books that the money has moved, which frees the caps, and writes a camt.054 for each bank
     Final(FinalArgs),
+    /// Gives instructions that the central bank has not executed a new value date
+    Reissue(reissue::ReissueArgs),
     /// Takes what a bank has not paid in from its collateral, a fund and the survivors
     Cover(Box<default::CoverArgs>),
     /// Gives a defaulter's late money to those who covered for it
@@ -82,7 +85,7 @@ pub(crate) struct PrepareArgs {
     /// The folder for the instructions
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// The day on which the money moves; the first prepare fixes it. Without it: the session's business date
+    /// The day on which the money moves; `settle reissue` changes it later. Without it: the session's business date, unless that is past
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     value_date: Option<String>,
     #[command(flatten)]
@@ -112,6 +115,8 @@ pub(crate) struct FinalArgs {
     /// Refuses positions other than those of the instructions in this folder; may be given several times
     #[arg(long, value_name = "DIR")]
     expect: Vec<PathBuf>,
+    #[command(flatten)]
+    anyway: AnywayArgs,
 }
 
 /// Arguments of `tercet settle correct` and `tercet settle retract`.
@@ -184,12 +189,13 @@ pub(crate) async fn settle(command: SettleCommand) -> Result<(), Failure> {
             };
             stage.print(&journal, None, &Box::pin(steps::prepare(context(&client), &order)).await?)
         }
-        SettleCommand::Final(FinalArgs { stage, reference, out, expect }) => {
+        SettleCommand::Final(FinalArgs { stage, reference, out, expect, anyway }) => {
             let (client, journal, order) = stage.order().await?;
-            let order = Order { notices: out, ..order };
+            let order = Order { notices: out, overrides: anyway.given()?, ..order };
             let reached = Box::pin(steps::finalise(context(&client), &order, &reference, &expect)).await?;
             stage.print(&journal, Some(&reference), &reached)
         }
+        SettleCommand::Reissue(args) => Box::pin(reissue::reissue(args)).await,
         SettleCommand::Check(args) => Box::pin(check::check(args)).await,
         SettleCommand::Cover(args) => Box::pin(default::cover(*args)).await,
         SettleCommand::Repay(args) => Box::pin(default::repay(args)).await,

@@ -84,7 +84,7 @@ fn for_cause(cause: Cause, fact: &dyn Fn(&str) -> Option<String>) -> Option<Stri
             fact("journal")?, fact("participant")?
         ),
         Cause::SentBeforeRestore => "then give those files with --sent DIR, or say --none-sent; --last-sent SESSION says it once for all later sessions".into(),
-        Cause::ValueDatePast => "--value-date gives another the first time".into(),
+        Cause::ValueDatePast => "--value-date gives another, or `tercet settle reissue` once the instructions are out".into(),
         Cause::RecordSuspect => format!(
             "look at it with `tercet entry --journal {} --seq {seq}`, then give --accept-record {seq} or --reject-record {seq}",
             fact("journal")?,

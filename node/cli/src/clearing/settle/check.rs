@@ -20,7 +20,8 @@ Examples:
   tercet settle check --journal interbank --reject-record 4711
 
 Compares every cover and repayment with its postings, and its author with the access table. Then it lists what is not settled or not repaid,
-by participant; a debt is below zero. The exit code is 5 if a record may be forged, until you accept or reject that record.")]
+by participant; a debt is below zero. The exit code is 5 if a record may be forged, until you accept or reject that record, and if a
+claim account disagrees with the records.")]
 pub(crate) struct CheckArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,

@@ -33,9 +33,9 @@ pub(crate) struct CoverArgs {
     #[command(flatten)]
     step: StepArgs,
     /// A participant that has not paid in; may be given several times
-    #[arg(long, value_name = "BANK", required_unless_present = "dry_run")]
+    #[arg(long, value_name = "BANK", required_unless_present = "dry_run", requires = "paid")]
     defaulter: Vec<String>,
-    /// What has arrived from a defaulter; with several of them, BANK=AMOUNT for each that has paid a part
+    /// What has arrived from the defaulter, or 0; with several of them, BANK=AMOUNT for each
     #[arg(long, value_name = "AMOUNT", requires = "defaulter")]
     paid: Vec<String>,
     /// An earlier cover has overstated --paid: covers the difference
