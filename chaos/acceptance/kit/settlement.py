@@ -9,15 +9,27 @@ from urllib.parse import unquote
 from kit import DAY, NEXT_DAY, TERCET, finished, json_lines, postings
 from kit.iso_messages import document
 
+NO_FLOOR = -(2**63)
+
 
 class Journal:
-    """A journal with sessions, used through the command line. Amounts are minor units."""
+    """A journal with sessions, used through the command line. Amounts are minor units. Without `cap`, the banks have no floor in CNY."""
 
-    def __init__(self, node: Any, dir: Path, name: str, banks: dict[str, str], cap: int | None = None, house: bool = True):
+    def __init__(
+        self,
+        node: Any,
+        dir: Path,
+        name: str,
+        banks: dict[str, str],
+        cap: int | None = None,
+        house: bool = True,
+        flags: tuple[str, ...] = ("--class", "city"),
+    ):
         self.node, self.dir, self.name, self.count, self.date = node, dir / name, name, 0, DAY
+        self.banks = banks
         self.dir.mkdir()
-        self.tercet("journal", "create", name, "--currency", "CNY", "--business-date", DAY, "--sessions", own=False)
-        limits = [] if cap is None else [{"currency": "CNY", "floor": str(-cap)}]
+        self.tercet("journal", "create", name, "--currency", "CNY", "--business-date", DAY, *flags, own=False)
+        limits = [{"currency": "CNY", "floor": str(NO_FLOOR if cap is None else -cap)}]
         rules = [{"account": account, "participant": bank, "role": "POSITION", "limits": limits} for account, bank in banks.items()]
         rules += [{"account": "HOUSE", "participant": "HOUSCNBJ", "role": "SETTLEMENT"}] * house
         self.append(*({"kind": "ACCOUNT", "account": rule} for rule in rules))
@@ -48,6 +60,14 @@ class Journal:
         lines = [json.dumps({"key": f"k{self.count + at}", "businessDate": self.date, **entry}) for at, entry in enumerate(entries)]
         self.count += len(lines)
         return self.tercet("append", "--file", "-", stdin="\n".join(lines), code=code)[1]
+
+    def declare(self, account: str, role: str = "internal", *flags: str) -> None:
+        self.tercet("account", "declare", account, "--role", role, *flags)
+
+    def unlimited(self, currency: str) -> None:
+        """Lifts the floors of all banks in a currency."""
+        limits = [{"currency": currency, "floor": str(NO_FLOOR)}]
+        self.append(*({"kind": "ACCOUNT", "account": {"account": account, "limits": limits}} for account in self.banks))
 
     def close(self, session: int) -> None:
         self.tercet("session", "close", session)
@@ -90,6 +110,11 @@ class Journal:
 
 def pay(debtor: str, creditor: str, amount: int, currency: str = "CNY", **more: str) -> dict[str, Any]:
     return {"kind": "PAYMENT", "postings": postings(debtor, creditor, str(amount), currency), **more}
+
+
+def anyway(*doubts: str) -> tuple[str, ...]:
+    """The flags that override these doubts."""
+    return f"--anyway={','.join(doubts)}", "--reason", "the trial means it"
 
 
 def named(*banks: str) -> dict[str, str]:
