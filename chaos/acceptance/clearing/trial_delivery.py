@@ -52,6 +52,7 @@ def kills(node, dir):
 def a_day(node, dir):
     """Returns, reversals, refusals, programs' entries, and what is settled."""
     j = House(node, dir, "day")
+    j.declare("fees")
     j.tercet("import", *j.traffic(), "--payload", "full")
     j.deliver("--envelope")
     j.check()
@@ -64,6 +65,7 @@ def a_day(node, dir):
     due = j.due.copy()
     j.tercet("import", j.table((A, C)), code=6)
     j.due = due
+    j.tercet("account", "open", C)
     assert "no POSITION account" in j.deliver()
     j.check()
     returned = [one.element for one in j.banks[A].bookings if one.form == "pacs004"]

@@ -9,8 +9,9 @@ import random
 
 import pytest
 from kit import Cluster, has_data, skip
+from kit.importing import set_up_for
 from kit.receiving_banks import DEFINITIONS, Banks
-from kit.settlement import Journal, named, pay
+from kit.settlement import Journal, anyway, named, pay
 from kit.surroundings import NO_DATA, SAMPLES, SCHEMAS
 from lxml import etree
 
@@ -35,10 +36,13 @@ def other_peoples_messages(node, dir):
     for at, path in enumerate(sorted(SAMPLES.glob("*pacs00[89]*.xml"))):
         j = Journal.__new__(Journal)
         j.node, j.dir, j.name = node, dir, f"sample-{at}"
-        booked = [row for row in map(json.loads, j.tercet("import", path, "--init", "--json", code=(0, 2, 6))[0].splitlines()) if row.get("status") == "ACSP"]
+        if not set_up_for(node.endpoint, j.name, path):
+            continue
+        told = j.tercet("import", path, "--any-sender", *anyway("other-sender"), "--json", code=(0, 2, 6))[0]
+        booked = [row for row in map(json.loads, told.splitlines()) if row.get("status") == "ACSP"]
         if not booked:
             continue
-        j.tercet("deliver", "--out", j.name, "--originals", path)
+        j.tercet("deliver", "--out", j.name, "--begin", "--originals", path)
         got = {one.seq: one for bank in Banks(dir / j.name).collect().values() for one in bank.bookings}
         assert sorted(got) == sorted(int(row["seq"]) for row in booked), path
         for stored in map(json.loads, j.tercet("read")[0].splitlines()):
@@ -99,7 +103,7 @@ def every_element(node, dir):
     paid = map(json.loads, j.tercet("read", "--from", first + 40)[0].splitlines())
     links = [{"relation": "RETURNS", "key": one["entry"]["key"], "contentHash": one["contentHash"]} for one in paid]
     j.append(*({**entry(DEFINITIONS["pacs004"], "TxInf", "PaymentTransaction112", "B", "A"), "kind": "REVERSAL", "link": link} for link in links))
-    j.tercet("deliver", "--out", "out")
+    j.tercet("deliver", "--out", "out", "--begin")
     got = sorted((one for bank in Banks(j.dir / "out").collect().values() for one in bank.bookings if one.form != "credits"), key=lambda one: one.seq)
     for one, (is_spoilt, sent) in zip(got, entries, strict=True):
         tags = {etree.QName(it).localname for it in one.element.iter()}

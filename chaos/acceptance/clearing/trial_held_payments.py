@@ -2,6 +2,7 @@
 
 import csv
 import io
+import json
 import sys
 from decimal import Decimal
 
@@ -13,6 +14,7 @@ from kit.held_payments import KEYS, UETRS, Switch
 from kit.iso_messages import wrap
 from kit.receiving_banks import Banks
 from kit.sealed_days import SCRIPT
+from kit.settlement import anyway
 
 
 def posts_in(statement):
@@ -86,11 +88,12 @@ def time_outs(j):
 
 def packs(j):
     def verify(pack, code=0):
-        finished([TERCET, "pack", "verify", pack], code)
-        finished([sys.executable, SCRIPT, pack], code)
+        expected = ["--expect", json.loads((pack / "day.json").read_text())["day_hash"]]
+        finished([TERCET, "pack", "verify", pack, *expected], code)
+        finished([sys.executable, SCRIPT, pack, *expected], code)
 
     j.tercet("day", "cut", "--closing", NEXT_DAY, "--next", "2026-01-07")
-    j.tercet("day", "seal", NEXT_DAY, "--close-late")
+    j.tercet("day", "seal", NEXT_DAY, "--close-late", *anyway("unsettled"))
     pack = j.dir / "pack"
     j.tercet("pack", "make", NEXT_DAY, "--out", pack)
     verify(pack)

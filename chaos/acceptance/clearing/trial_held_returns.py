@@ -137,7 +137,10 @@ def refused_and_corrected(j):
 def after_a_program(j):
     j.posted(20, 80)
     j.return_by_program(20)
-    assert "may be the same transaction" in j.imports(j.back("m", "R1", 20), leaves=60)
+    file = j.back("m", "R1", 20)
+    j.imports(file, leaves=80, rejected="may be the same transaction")
+    j.imports(file, "--not-repeated", file, leaves=60)
+    assert not j.imports(file, leaves=60)
 
 
 def delivered(j):

@@ -1,7 +1,6 @@
 """`tercet import`: the public samples, the made day, answers that other programs read, and repetitions that book nothing twice."""
 
 import csv
-import json
 import shutil
 import subprocess
 from decimal import Decimal
@@ -10,7 +9,7 @@ from typing import Any
 
 import pytest
 from kit import DAY, NEXT_DAY, Cluster, has_data
-from kit.importing import A, B, C, D, Journal, back, check, message, pay, said
+from kit.importing import A, B, C, D, Journal, back, check, message, pay, said, set_up_for
 from kit.surroundings import SAMPLES
 
 
@@ -36,7 +35,8 @@ def made_day(cluster: Any) -> None:
         shutil.copy(path, inbox)
     for name in (".DS_Store", "~$book.xlsx"):
         (inbox / name).write_bytes(b"\0\1")
-    words = ("import", inbox, "--init", "--answers", journal.answers)
+    set_up_for(cluster.endpoints, journal.name, inbox)
+    words = ("import", inbox, "--answers", journal.answers)
     first = journal.run(*words, code=6)
     assert said(first) == ["ACSP"] * 11 + ["RJCT AM01", "RJCT CH20", "RJCT AM12", "ACSP", "ACSP"], said(first)
     positions = {row["participant"]: int(row["position"]) for row in journal.run("positions", "--session", 1) if row.get("participant")}
@@ -45,7 +45,6 @@ def made_day(cluster: Any) -> None:
     assert [report.orgnl_grp_inf_and_sts[0].grp_sts for report in reports] == ["ACSP"] * 4 + ["PART"]
     assert [tx.sts_rsn_inf[0].rsn.cd for tx in reports[4].tx_inf_and_sts[1:]] == ["AM01", "CH20", "AM12"]
     assert reports[0].tx_inf_and_sts[3].orgnl_end_to_end_id == "=1+1"
-    assert journal.run("journal", "show")[0]["sessionCapsFrom"] == 1
     journal.run("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
     head, written = journal.head(), journal.written()
     shutil.rmtree(journal.answers)
@@ -66,31 +65,31 @@ def public_samples(cluster: Any) -> None:
         ]
     ):
         journal = Journal(cluster, f"public-{number}")
-        rows = journal.run("import", *(SAMPLES / f"{name}.xml" for name in names), "--init", code=0 if answer == "ACSP" else 6)
+        paths = [SAMPLES / f"{name}.xml" for name in names]
+        set_up_for(cluster.endpoints, journal.name, *paths)
+        rows = journal.run("import", *paths, code=0 if answer == "ACSP" else 6)
         assert said(rows) == ["ACSP", answer]
         assert sorted(int(row["balance"]) for row in journal.run("balance")) == [-left, left]
     journal = Journal(cluster, "all")
-    journal.run("journal", "create", "--currency", "CNY", "--business-date", DAY, "--sessions", "--declared-accounts")
-    journal.run("import", *SAMPLES.glob("*.xml"), "--init", "--answers", journal.answers, code=6)
+    journal.set_up()
+    journal.run("import", *SAMPLES.glob("*.xml"), "--answers", journal.answers, code=6)
     assert len(journal.reports()) == len(list(SAMPLES.glob("*pacs00[489]*")))
 
 
-def existing_journal(cluster: Any) -> None:
-    """`--init` also serves a journal that an operator has made. A return needs to name neither its date nor its banks."""
-    journal = Journal(cluster, "existing")
-    journal.run("journal", "create", "--currency", "CNY", "--business-date", DAY, "--sessions", "--declared-accounts")
+def bare_return(cluster: Any) -> None:
+    """A return needs to name neither its date nor its banks."""
+    journal = Journal(cluster, "bare").set_up()
     payment = message("M1", pay("1", A, B, 10))
     returns = message("R", back("R1", "1", B, A, 1, more=f"<OrgnlIntrBkSttlmDt>{DAY}</OrgnlIntrBkSttlmDt>"), back("R2", "1", "", "", 2))
-    journal.expect([payment, returns], ["ACSP"] * 3, "--init")
     journal.expect([payment, returns], ["ACSP"] * 3)
     assert journal.balances() == {A: -7, B: 7}
 
 
 def keys(cluster: Any) -> None:
     """A rejected payment can be sent again in another message, keeps its place in the order, and is booked once."""
-    journal = Journal(cluster, "keys")
+    journal = Journal(cluster, "keys").set_up(house="HOUSE")
     first = message("M0", pay("0", A, B, 1), pay("00", C, D, 1))
-    journal.expect([first], ["ACSP"] * 2, "--init", "--system", "HOUSE")
+    journal.expect([first], ["ACSP"] * 2, "--system", "HOUSE")
     for bank in (A, C):
         journal.run("account", "limit", bank, "--currency", "CNY", "--floor=-1")
     sent = [message(f"M{number}", pay("1", A, C, 50)) for number in range(1, 5)]
@@ -112,26 +111,19 @@ def keys(cluster: Any) -> None:
     odd += [pay("11", stranger, A, 1), pay("12", B, stranger, 1), pay("13", B, A, 1, date=NEXT_DAY, currency="EUR"), pay("12", B, A, 1)]
     rejected = ["RJCT AM23", "RJCT AC06", "RJCT AM03", "RJCT TM01"]
     journal.expect([message("O", *odd)], [*rejected, "PDNG DNOR", "PDNG CNOR", "PDNG DT04", "RJCT AM05"])
-    journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "PDNG DT04", "RJCT AM05"], "--init")
+    assert "--add-currency EUR --add-currency USD" in journal.advice() and f"account declare {stranger} " in journal.advice()
+    journal.run("journal", "amend", "--add-currency", "EUR,USD")
+    journal.run("account", "limit", B, "--currency", "EUR", "--unlimited")
+    journal.declare(stranger)
+    journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "PDNG DT04", "RJCT AM05"])
     journal.run("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
     journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "ACSP", "RJCT AM05"])
-    journal.run("import", journal.inbox(first), "--init", "--system", "OTHER", code=3)
+    journal.run("import", journal.inbox(first), "--system", "OTHER", code=3)
     assert {report.grp_hdr.instg_agt.fin_instn_id.clr_sys_mmb_id.mmb_id for report in journal.reports()} == {"HOUSE"}
 
 
-def look_alike(cluster: Any, key: str) -> None:
-    """The refusal of a whole request for one entry's key costs the others nothing."""
-    journal = Journal(cluster, "alike")
-    journal.run("journal", "create", "--currency", "CNY", "--business-date", DAY, "--sessions")
-    note = journal.inbox(json.dumps({"key": f"{key} ", "kind": "NOTE", "businessDate": DAY})) / "000.txt"
-    journal.run("append", "--file", note)
-    journal.expect([message("M", pay("0", A, B, 1), pay("1", A, B, 100), pay("2", A, B, 1))], ["ACSP", "RJCT NARR", "ACSP"], "--init")
-
-
-def returns_and_late_payments(cluster: Any) -> str:
-    """Returns the key of the payment `1` of A."""
-    journal = Journal(cluster, "returns")
-    journal.run("journal", "create", "--currency", "CNY", "--business-date", DAY, "--sessions", "--declared-accounts", "--roll-late")
+def returns_and_late_payments(cluster: Any) -> None:
+    journal = Journal(cluster, "returns").set_up(flags=["--roll-late"])
     uetr = "7e2ce700-0000-4000-8000-000000000001"
     payments = message("M", pay("1", A, B, 100), pay("2", A, B, 10), pay("2", C, B, 20), pay("3", A, B, 7, uetr=uetr))
     by_uetr = f"<OrgnlUETR>{uetr}</OrgnlUETR>"
@@ -146,7 +138,7 @@ def returns_and_late_payments(cluster: Any) -> str:
         (back("R8", "3", B, A, 2, more=by_uetr), "ACSP"),
     ]
     returns, expected = message("R", *(case for case, _ in cases)), [answer for _, answer in cases]
-    key: str = journal.expect([returns, payments], ["ACSP"] * 4 + expected, "--init")[0]["key"]
+    journal.expect([returns, payments], ["ACSP"] * 4 + expected)
     assert journal.balances() == {A: -85, B: 85, C: 0}
     # Payments that the booked returns would fit as well.
     cover = pay("3", A, B, 7, uetr=uetr).replace("</CdtTrfTxInf>", "<UndrlygCstmrCdtTrf/></CdtTrfTxInf>")
@@ -157,17 +149,16 @@ def returns_and_late_payments(cluster: Any) -> str:
     late = [message("L", pay("4", A, B, 1), pay("5", A, B, 1, date=NEXT_DAY)), message("S", back("R9", "2", B, A, 10, date=NEXT_DAY))]
     assert {row["accounting_date"] for row in journal.expect(late, ["ACWC", "ACSP", "ACSP"])} == {NEXT_DAY}
     assert {report.orgnl_grp_inf_and_sts[0].grp_sts for report in journal.reports()} == {"ACSP", "ACWC", "PART"}
-    return key
 
 
 def tables_and_bad_files(cluster: Any) -> None:
     """A refused file stops no other. A table in another spelling is the same payments, and its texts stay texts in the answer."""
-    journal = Journal(cluster, "files")
+    journal = Journal(cluster, "files").set_up()
     bad = ['<!DOCTYPE a [<!ENTITY b "c">]><a/>', "<a>" * 100, message("M", pay("1", A, B, 1))[:-20], "id,date\n1"]
     table = f"id,date,from,to,amount,currency\n=1+1,{DAY},{A},{B},1200.50,CNY\n2,{DAY},{A},{B},1.00,CNY\n"
     assert check(journal.inbox(*bad))[0] == 2
-    journal.run("import", journal.inbox(*bad), "--init", code=2)
-    journal.expect([*bad, table], ["RJCT FF01"] * 4 + ["ACSP"] * 2, "--init")
+    journal.run("import", journal.inbox(*bad), code=2)
+    journal.expect([*bad, table], ["RJCT FF01"] * 4 + ["ACSP"] * 2)
     german = f"Zahlungen\r\nID;Date;From;To;Amount;Currency\r\n=1+1;5.1.2026;{A}XXX;{B};1.200,50;CNY\r\n"
     assert journal.expect([german], ["ACSP"])[0]["replayed"]
     assert journal.balances()[B] == Decimal("1201.50")
@@ -178,9 +169,9 @@ def tables_and_bad_files(cluster: Any) -> None:
 
 def killed_and_repeated(cluster: Any) -> None:
     """An import that nobody reads stands still at its full pipe, so the kills come in its middle."""
-    journal, count = Journal(cluster, "killed"), 3_000
+    journal, count = Journal(cluster, "killed").set_up(), 3_000
     texts = [message(f"M{file}", *(pay(f"{file}-{at}", A, B, 1) for at in range(count))) for file in range(2)]
-    words = ("import", journal.inbox(*texts), "--init", "--answers", journal.answers)
+    words = ("import", journal.inbox(*texts), "--answers", journal.answers)
     for victim in ("import", "leader"):
         with subprocess.Popen(journal.command(*words), stdout=subprocess.PIPE) as process:
             assert process.stdout and process.stdout.readline()
@@ -199,12 +190,12 @@ def killed_and_repeated(cluster: Any) -> None:
 @pytest.mark.covers("import")
 def trial(dir: Path) -> None:
     with Cluster(dir) as cluster:
-        existing_journal(cluster)
+        bare_return(cluster)
         if has_data(SAMPLES):
             samples_give_their_rows()
             made_day(cluster)
             public_samples(cluster)
         keys(cluster)
-        look_alike(cluster, returns_and_late_payments(cluster))
+        returns_and_late_payments(cluster)
         tables_and_bad_files(cluster)
         killed_and_repeated(cluster)

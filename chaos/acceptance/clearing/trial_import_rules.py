@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 from kit import DAY, NEXT_DAY, Cluster
-from kit.importing import A, B, C, D, Journal, back, check, message, pay, said
+from kit.importing import A, B, C, D, Journal, advised, back, check, message, pay, said
 from kit.iso_messages import agent
+from kit.settlement import anyway
 
 HOUSE, MEMBER = "HOUSCNBJ", "102100099996"
 
@@ -41,7 +42,7 @@ def cut(journal, closing=DAY, following=NEXT_DAY):
 
 def elements(cluster):
     """A cover is paid once, the house is passed through, and what cannot be obeyed is named."""
-    journal = Journal(cluster, "elements")
+    journal = Journal(cluster, "elements").set_up(house=HOUSE)
     covered = pay("1", A, B, 100, uetr=uetr(1))
     announcement = grouped(message("M1", covered), "<SttlmInf><SttlmMtd>COVE</SttlmMtd></SttlmInf>")
     bulk = grouped(message("M3", pay("2", A, B, 20), pay("3", A, C, 7)), agent("InstgAgt", A) + agent("InstdAgt", HOUSE))
@@ -49,7 +50,7 @@ def elements(cluster):
     timed = pay("5", A, B, 1).replace("<DbtrAgt>", "<SttlmTmReq><RjctTm>09:00:00</RjctTm></SttlmTmReq><DbtrAgt>")
     copy = enveloped(message("M5", pay("6", A, B, 1)), A, "<CpyDplct>COPY</CpyDplct>")
     files = [announcement, message("M2", covered, root="FICdtTrf"), bulk, message("M4", relayed, timed), copy]
-    journal.expect(files, ["RJCT AG03", *["ACSP"] * 4, "RJCT AG03", "RJCT AG03"], "--init", "--system", HOUSE)
+    journal.expect(files, ["RJCT AG03", *["ACSP"] * 4, "RJCT AG03", "RJCT AG03"])
     assert journal.balances() == {A: -128, B: 120, C: 8}
     assert check(journal.inbox(announcement))[0] == 2
     test = enveloped(message("M6", pay("7", A, B, 1)), A, "<BizSvc>TEST</BizSvc>")
@@ -63,27 +64,27 @@ def elements(cluster):
 
 
 def unnamed_house(cluster):
-    """Without `--system`, `--init` makes no bank of a name that is addressed as a house is, and both answers to its question work."""
+    """A name that is addressed as a house is gets no command that makes a bank of it, and both answers to the question work."""
     clearing = "<SttlmInf><SttlmMtd>CLRG</SttlmMtd></SttlmInf>" + agent("InstgAgt", A) + agent("InstdAgt", HOUSE)
     bulk = grouped(message("M", pay("1", A, B, 100), pay("2", A, C, 7)), clearing)
     journal = Journal(cluster, "relay")
-    journal.run("import", journal.inbox(bulk), "--init", code=2)
-    assert "--system" in journal.stderr
-    journal.expect([bulk], ["ACSP"] * 2, "--init", "--system", "TERCET")
+    journal.run("import", journal.inbox(bulk), code=3)
+    assert "as a clearing house is" in journal.advice() and not any(HOUSE in words for words in advised(journal.advice()))
+    journal.set_up(A, HOUSE).expect([bulk], ["ACSP"] * 2)
     assert journal.balances() == {A: -107, HOUSE: 107}
-    journal = Journal(cluster, "house-later")
-    journal.expect([rows((0, DAY, A, B, 1))], ["ACSP"], "--init")
-    journal.expect([bulk], ["PDNG CNOR"] * 2, "--init")
+    journal = Journal(cluster, "house-later").set_up()
+    journal.expect([rows((0, DAY, A, B, 1))], ["ACSP"])
+    journal.expect([bulk], ["PDNG CNOR"] * 2)
     journal.run("account", "alias", HOUSE, "--participant", "TERCET")
-    journal.expect([bulk], ["ACSP"] * 2, "--init")
+    journal.expect([bulk], ["ACSP"] * 2)
     assert journal.balances() == {A: -108, B: 101, C: 7}
 
 
 def nothing_vanishes(cluster):
     """An instruction that is not handled is named and never exit code 0. A report is no instruction."""
-    journal = Journal(cluster, "bulks")
+    journal = Journal(cluster, "bulks").set_up()
     payment, report = (message("M", pay("1", A, B, 1)), "<Document><BkToCstmrAcctRpt/></Document>")
-    journal.expect([f"<Bulk>{payment}{report}</Bulk>", report], ["ACSP"], "--init")
+    journal.expect([f"<Bulk>{payment}{report}</Bulk>", report], ["ACSP"])
     inbox = journal.inbox(f"<Bulk>{payment}<Document><FIToFICstmrDrctDbt/></Document><FIToFIPmtCxlReq/></Bulk>")
     (inbox / "late.xml.tmp").write_text(message("N", pay("2", A, B, 1)))
     for code, found in ((6, journal.run("import", inbox, code=6)), check(inbox)):
@@ -93,9 +94,9 @@ def nothing_vanishes(cluster):
 
 def repeats(cluster):
     """A payment is booked once in any form, under any name of its bank, and on any later day."""
-    journal = Journal(cluster, "repeats")
+    journal = Journal(cluster, "repeats").set_up(A, B, MEMBER)
     first = message("M", pay("1", A, B, 100, uetr=uetr(1)), pay("2", f"{A}001", B, 10, uetr=uetr(2)))
-    booked = journal.expect([first, rows((3, DAY, MEMBER, B, 1))], ["ACSP"] * 3, "--init")
+    booked = journal.expect([first, rows((3, DAY, MEMBER, B, 1))], ["ACSP"] * 3)
     assert "taken for a branch" in booked[1]["warnings"][0]
     journal.run("account", "alias", MEMBER, "--participant", A)
     forms = [rows((1, DAY, A, B, 100), (2, DAY, MEMBER, B, 10), (3, DAY, A, B, 1)), message("M", pay("1", A, B, 100, uetr=uetr(3)))]
@@ -116,27 +117,28 @@ def repeats(cluster):
 
 def types(cluster):
     """A pacs.009 does not repeat a pacs.008, even if only the group has named the branch that paid."""
-    journal = Journal(cluster, "types")
+    journal = Journal(cluster, "types").set_up()
     customer = pay("1", A, B, 10).replace("<DbtrAgt>", "<Dbtr><Nm>Mill</Nm></Dbtr><DbtrAgt>")
     files = [grouped(message("M", customer), agent("InstgAgt", f"{A}001")), message("N", pay("1", A, B, 5), root="FICdtTrf")]
-    journal.expect([*files, rows((1, DAY, A, B, 10))], ["ACSP", "ACSP", "RJCT AM05"], "--init")
+    journal.expect([*files, rows((1, DAY, A, B, 10))], ["ACSP", "ACSP", "RJCT AM05"])
 
 
 def changed_messages(cluster):
     """Where positions identify payments, only the first version of a message books anything."""
-    journal = Journal(cluster, "changed")
+    journal = Journal(cluster, "changed").set_up(A, B, C)
     old, new, waiting = unnamed(A, B, 100), unnamed(A, C, 7), unnamed(A, D, 1)
-    journal.expect([message("M", old), message("M", new, old)], ["ACSP", "RJCT AM05", "RJCT AM05"], "--init")
+    journal.expect([message("M", old), message("M", new, old)], ["ACSP", "RJCT AM05", "RJCT AM05"])
     journal.expect([message("M", old, new), message("M", pay("1", A, B, 100))], ["ACSP", "RJCT AM05", "RJCT AM05"])
     journal.expect([message("N", new, waiting)], ["ACSP", "PDNG CNOR"])
-    journal.expect([message("N", new, waiting)], ["ACSP", "ACSP"], "--init")
+    journal.declare(D)
+    journal.expect([message("N", new, waiting)], ["ACSP", "ACSP"])
     assert journal.balances() == {A: -108, B: 100, C: 7, D: 1}
 
 
 def at_once(cluster):
     """Of imports that bring the same payments in different forms at the same time, one books each."""
-    journal, count = Journal(cluster, "race"), 1_100
-    journal.expect([rows(("first", DAY, A, B, 1))], ["ACSP"], "--init")
+    journal, count = Journal(cluster, "race").set_up(), 1_100
+    journal.expect([rows(("first", DAY, A, B, 1))], ["ACSP"])
     forms = [rows(*((at, DAY, A, B, 1, uetr(form * count + at) if form else "") for at in range(count))) for form in range(3)]
     outputs = [journal.dir / f"{form}.json" for form in range(3)]
     commands = [journal.command("import", journal.inbox(form)) for form in forms]
@@ -151,12 +153,12 @@ def at_once(cluster):
 
 def after_a_kill(cluster):
     """An import that has claimed a payment and got no further keeps nobody from booking it, and cannot book it too."""
-    source, journal = Journal(cluster, "claimed"), Journal(cluster, "killed")
+    source, journal = Journal(cluster, "claimed").set_up(), Journal(cluster, "killed").set_up()
     original = message("M", pay("1", A, B, 100, uetr=uetr(1)))
-    key = source.expect([original], ["ACSP"], "--init")[0]["key"]
+    key = source.expect([original], ["ACSP"])[0]["key"]
     entries = subprocess.check_output(source.command("read")[:-1], timeout=120).splitlines()
     claim, payment = (json.loads(line)["entry"] for line in entries[-2:])
-    journal.expect([rows(("first", DAY, A, B, 1))], ["ACSP"], "--init")
+    journal.expect([rows(("first", DAY, A, B, 1))], ["ACSP"])
     journal.run("append", "--file", journal.inbox(json.dumps(claim)) / "000.txt")
     journal.expect([rows((1, DAY, A, B, 100)), original], ["ACSP", "RJCT AM05"])
     assert payment["key"] == key
@@ -165,15 +167,18 @@ def after_a_kill(cluster):
 
 
 def new_banks_and_dates(cluster):
-    """`--init` makes no look-alike or placeholder, and no journal from a mistyped date. A weekend is rolled like its Friday."""
-    journal = Journal(cluster, "init")
-    journal.run("import", journal.inbox(rows((1, DAY, A, B, 1), (2, "2025-01-05", A, B, 1), (3, DAY, B, A, 1))), "--init", code=2)
-    journal.run("journal", "show", code=3)
+    """No command declares a look-alike or a placeholder, or begins a journal on a mistyped date. A weekend is rolled like its Friday."""
+    journal = Journal(cluster, "new")
+    journal.run("import", journal.inbox(rows((1, DAY, A, B, 1), (2, "2025-01-05", A, B, 1), (3, DAY, B, A, 1))), code=3)
+    assert advised(journal.advice())[0][-2:] == ["--business-date", DAY]
     friday, saturday, monday = "2026-01-09", "2026-01-10", "2026-01-12"
-    journal.run("journal", "create", "--currency", "CNY", "--business-date", friday, "--sessions", "--declared-accounts", "--roll-late")
+    journal.set_up(A, B, date=friday, flags=["--roll-late"])
     payers = (A, A.lower(), "NOTPROVIDED", "CITIBANK", "CITIBANKLDN")
     table = rows(*((at, friday, payer, B, 1) for at, payer in enumerate(payers)))
-    journal.expect([table], ["ACSP", "PDNG DNOR", "PDNG DNOR", "ACSP", "ACSP"], "--init")
+    journal.expect([table], ["ACSP", *["PDNG DNOR"] * 4])
+    assert [words[2] for words in advised(journal.advice())] == ["CITIBANK", "CITIBANKLDN"]
+    journal.declare("CITIBANK", "CITIBANKLDN")
+    journal.expect([table], ["ACSP", "PDNG DNOR", "PDNG DNOR", "ACSP", "ACSP"])
     assert journal.balances() == {A: -1, "CITIBANK": -1, "CITIBANKLDN": -1, B: 3}
     weekend = rows((0, saturday, A, B, 10, uetr(1)), (0, monday, A, B, 10))
     journal.expect([weekend], ["PDNG DT04"] * 2)
@@ -186,14 +191,16 @@ def new_banks_and_dates(cluster):
 
 def senders(cluster):
     """An inbox debits only its own participant, and those that it is declared to act for."""
-    journal = Journal(cluster, "senders")
-    assert "header is from" in journal.expect([enveloped(message("M", pay("1", A, C, 9)), C)], ["ACSP"], "--init")[0]["warnings"][0]
+    journal = Journal(cluster, "senders").set_up()
+    foreign = journal.inbox(enveloped(message("M", pay("1", A, C, 9)), C)) / "000.txt"
+    assert "--anyway=other-sender" in journal.run("import", foreign, code=6)[0]["why"]
+    assert said(journal.run("import", foreign, *anyway("other-sender"))) == said(journal.run("import", foreign)) == ["ACSP"]
     files = [message("N", pay("2", A, C, 5), pay("3", C, A, 1)), rows((4, DAY, A, C, 5)), message("R", back("R", "3", "", "", 1))]
     journal.expect(files, ["RJCT AG01", "ACSP", "RJCT AG01", "RJCT AG01"], "--sender", C)
     journal.run("account", "delegate", C, "--participant", A)
     journal.expect(files, ["RJCT AG01", "ACSP", "RJCT AG01", "RJCT AG01"], "--sender", C)
     confirmed = journal.inbox(*files)
-    journal.run("import", confirmed, "--sender", C, *(word for file in confirmed.iterdir() for word in ("--not-repeated", file)))
+    journal.run("import", confirmed, "--sender", C, *(word for file in confirmed.glob("*.txt") for word in ("--not-repeated", file)))
     journal.expect(files, ["ACSP"] * 4, "--sender", C)
     journal.expect(files[:1], ["ACSP", "RJCT AG01"], "--sender", A)
     assert journal.balances() == {A: -19, C: 19}
@@ -201,8 +208,8 @@ def senders(cluster):
 
 def returns(cluster):
     """All that a return says of its payment is true, a return without RtrId is booked once, and a message can be returned whole."""
-    journal = Journal(cluster, "details")
-    journal.expect([message("M", pay("1", A, B, 100)), message("G", pay("2", A, B, 20), pay("3", A, B, 7))], ["ACSP"] * 3, "--init")
+    journal = Journal(cluster, "details").set_up()
+    journal.expect([message("M", pay("1", A, B, 100)), message("G", pay("2", A, B, 20), pay("3", A, B, 7))], ["ACSP"] * 3)
     wrong = ["<OrgnlGrpInf><OrgnlMsgId>G</OrgnlMsgId></OrgnlGrpInf>", '<OrgnlIntrBkSttlmAmt Ccy="CNY">30</OrgnlIntrBkSttlmAmt>']
     journal.expect([message("R", *(back(f"R{at}", "1", B, A, 30, more=more) for at, more in enumerate(wrong)))], ["PDNG NARR"] * 2)
     cut(journal)
@@ -225,9 +232,9 @@ def returns(cluster):
 
 def many_returns(cluster):
     """Every return of a file is booked, also when they have more references than one search takes."""
-    journal = Journal(cluster, "many-returns")
+    journal = Journal(cluster, "many-returns").set_up()
     ids = [str(number) for number in range(501)]
-    journal.expect([message("M", *(pay(id, A, B, 3) for id in ids))], ["ACSP"] * len(ids), "--init")
+    journal.expect([message("M", *(pay(id, A, B, 3) for id in ids))], ["ACSP"] * len(ids))
     # Without the payment's date, a return names no key and is searched by both of its references.
     returned = [back(f"R{id}", id, B, A, 2, more=f"<OrgnlEndToEndId>E{id}</OrgnlEndToEndId>") for id in ids]
     journal.expect([message("R", *returned)], ["ACSP"] * len(ids))

@@ -10,7 +10,7 @@ import time
 
 import pytest
 from kit import DAY, NEXT_DAY, Cluster, Workers, eventually
-from kit.protocol import ACCOUNT, CREDIT, CUTOFF, DEBIT, DECLARED, HOLD, PAYMENT, POSITION, RECORD, ROLL, SESSIONS
+from kit.protocol import ACCOUNT, CITY_CLASS, CREDIT, CUSTOMER, CUTOFF, DEBIT, HOLD, NO_FLOOR, PAYMENT, POSITION, RECORD, ROLL
 
 CAP = 100_000
 BATCH = 4096
@@ -120,7 +120,13 @@ def cut(client, accounts, holds):
     reserve = lambda request, number: post(
         request.entries.add(key=f"hold-{number}", kind=HOLD, business_date=DAY, expires_on=DAY), f"from-{number}", f"to-{number}", 1
     )
-    for count, add in ((accounts // 2, wide), (holds, reserve)):
+
+    def wallet(request, number):
+        entry = request.entries.add(key=f"declare-{number}", kind=ACCOUNT, business_date=DAY)
+        entry.account.account, entry.account.role = f"{('from', 'to')[number % 2]}-{number // 2}", CUSTOMER
+        entry.account.limits.add(currency="CNY", floor=NO_FLOOR)
+
+    for count, add in ((accounts, wallet), (accounts // 2, wide), (holds, reserve)):
         for _, receipt in batches(client, "wide", numbered(count, add)):
             assert not receipt.refused.reason, receipt
     times = []
@@ -153,8 +159,8 @@ def trial(dir, entries=30_000, participants=500, accounts=20_000, holds=5_000):
     with Cluster(dir) as cluster:
         leader = cluster.leader()
         client, term = leader.client, leader.group().term
-        for name, rules in (("caps", dict(accounts=DECLARED)), ("wide", {})):
-            request = client.type("CreateJournalRequest")(name=name, business_date=DAY, late=ROLL, days=SESSIONS, **rules)
+        for name in ("caps", "wide"):
+            request = client.type("CreateJournalRequest")(name=name, business_date=DAY, late=ROLL, default_class=CITY_CLASS)
             request.currencies.add(code="CNY")
             client.call("CreateJournal", request)
         declare(client, participants)

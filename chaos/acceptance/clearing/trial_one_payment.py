@@ -26,10 +26,6 @@ def entry(*legs, **more):
 
 
 class House(Switch):
-    def __init__(self, node, dir, name):
-        super().__init__(node, dir, name)
-        self.tercet("journal", "amend", "--unique-references")
-
     def booked(self, kind):
         return [one for one in map(json.loads, self.tercet("read")[0].splitlines()) if one["entry"]["kind"] == kind]
 
@@ -99,10 +95,10 @@ def fees(cluster, dir):
 
 
 def batches(cluster, dir):
-    """The lines of a batch are one request by chance, so a second line with a UETR is refused or named."""
+    """The lines of a batch are one request by chance, so a second line with a UETR is refused."""
     j = House(cluster["a1"], dir, "batches")
     assert "same UETR and postings" in j.append(*[entry((A, -100_00), (B, 100_00))] * 2, code=3)
-    assert "same UETR and payer" in j.append(entry((A, -100_00), (B, 100_00)), entry((A, -100_01), (B, 100_01)))
+    assert "shared-uetr" in j.append(entry((A, -100_00), (B, 100_00)), entry((A, -100_01), (B, 100_01)), code=3)
 
 
 def senders_words(cluster, dir):
@@ -140,12 +136,12 @@ def split_fee(cluster, dir):
     switch = "SWITCNBJ"
     split = entry((A, -3_00), (switch, 2_00), ("tax", 1_00))
     row = f"id,date,from,to,amount,currency,uetr\nT-fee,{DAY},{A},{switch},2.00,CNY,{UETR}\n"
-    plain, unique, file_first = (kind(cluster["a1"], dir, f"split-{at}") for at, kind in enumerate((Switch, House, House)))
-    for j in (plain, unique, file_first):
+    unique, file_first = (House(cluster["a1"], dir, f"split-{at}") for at in range(2))
+    for j in (unique, file_first):
         j.tercet("account", "declare", switch, "--role", "position", "--participant", switch, "--fees")
-    for j in (plain, unique):
-        j.append(split)
-        assert "RJCT AM05" in j.tercet("import", j.save("fee.csv", row), code=6)[1]
+        j.declare("tax")
+    unique.append(split)
+    assert "RJCT AM05" in unique.tercet("import", unique.save("fee.csv", row), code=6)[1]
     for account in (switch, "tax"):
         assert "KEY_CONFLICT" in unique.append(entry((A, -1_00), (account, 1_00)), code=3)
     file_first.tercet("import", file_first.save("fee.csv", row))
@@ -165,7 +161,7 @@ def takeover(dir):
         clerk.begin()
         clerk.backup("run", "--once")
         by_account, by_file = (Switch(clerk.cluster["a1"], dir, name) for name in ("by-account", "by-file"))
-        by_account.append({"kind": "ACCOUNT", "account": {"account": "A-2", "participant": A, "role": "POSITION"}})
+        by_account.append({"kind": "ACCOUNT", "account": {"account": "A-2", "participant": A, "role": "POSITION", "limits": [{"currency": "CNY", "floor": "-10000"}]}})
         clerk.cut_off_remote()
         by_account.append(entry((A, -100_00), (B, 100_00), key="lost"))
         by_file.hold("parts")

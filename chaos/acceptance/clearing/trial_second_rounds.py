@@ -8,6 +8,7 @@ from kit import DAY, TERCET, Cluster, finished
 from kit.delivery import BANKS, A, B, C, House, Inbox
 from kit.held_payments import Switch
 from kit.sealed_days import SCRIPT
+from kit.settlement import anyway
 
 
 def table(*rows):
@@ -62,7 +63,7 @@ def second_outbox_after_a_new_status(node, dir):
     """A changed status does not hide that the recorded files lack the row's customers."""
     j = Inbox(node, dir, "changed")
     for out in ("out", "second"):
-        j.tercet("deliver", "--out", out)
+        j.tercet("deliver", "--out", out, *["--begin"] * (out == "second"))
     j.tercet("import", j.save("day.csv", table(f"1,{B},1,Li,new")), "--payload", "hash")
     j.tercet("deliver", "--out", "out", "--without-originals")
     j.save("day.csv", table(f"1,{B},1,Li,sent"))
@@ -74,7 +75,7 @@ def second_outbox(node, dir):
     for name, kept, first in (("withheld", ["--payload", "hash"], ["--without-originals"]), ("unkept", [], [])):
         j = House(node, dir, name)
         j.tercet("deliver", "--out", "out")
-        j.tercet("deliver", "--out", "second")
+        j.tercet("deliver", "--out", "second", "--begin")
         j.tercet("import", j.message("FIToFICstmrCdtTrf", [j.payment(A, C)]))
         j.tercet("import", j.table((A, B)), *kept)
         j.tercet("deliver", "--out", "out", "--envelope", *first)
@@ -121,14 +122,14 @@ def later_pack(node, dir):
     j.hold("whole")
     j.post(("whole", 100))
     j.cut()
-    j.tercet("day", "seal", DAY, "--close-late")
+    j.tercet("day", "seal", DAY, "--close-late", *anyway("unsettled"))
     pack = j.dir / "pack"
     [made] = j.rows("pack", "make", DAY, "--out", pack)
     assert made["pack_version"] == 2 and j.rows("pack", "make", DAY, "--out", pack) == [made]
     (pack / "day.json").write_text('{"pack_version": 3}')
     (pack / "day.bin").unlink()
     for verifier in ([TERCET, "pack", "verify"], [sys.executable, SCRIPT]):
-        assert "a later version needs" in finished([*verifier, pack], 5).stderr
+        assert "a later version needs" in finished([*verifier, pack, "--expect", made["day_hash"]], 5).stderr
 
 
 STORIES = (growing_file, one_id_for_two_payments, second_outbox, second_outbox_after_a_new_status, quiet_bank, later_pack)

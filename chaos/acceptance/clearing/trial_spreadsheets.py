@@ -14,6 +14,7 @@ from typing import Any
 import openpyxl
 import pytest
 from kit import TERCET, has_data, json_lines
+from kit.settlement import anyway
 from kit.surroundings import DATA
 from openpyxl.utils.datetime import CALENDAR_MAC_1904
 
@@ -35,9 +36,9 @@ def rows(file: Path, *flags: str) -> list[list[str]]:
     return [[line[field] for field in FIELDS] for line in lines]
 
 
-def refused(file: Path, *words: str) -> None:
+def refused(file: Path, *words: str, flags: tuple[str, ...] = ()) -> None:
     """Nothing of the file is read, and the cause has these words."""
-    code, lines = check(file)
+    code, lines = check(file, *flags)
     assert code == 2 and len(lines) == 1 and all(word in lines[0]["why"] for word in words), (file.name, lines[:2])
 
 
@@ -130,7 +131,7 @@ def workbooks(dir: Path) -> None:
     old.append(table[2])
     book.save(dir / "two.xlsx")
     refused(dir / "two.xlsx", "--sheet", "Old")
-    assert [row[0] for row in rows(dir / "two.xlsx", "--sheet", "Payments")] == ["007", "b"]
+    assert [row[0] for row in rows(dir / "two.xlsx", "--sheet", "Payments", *anyway("unread-sheet"))] == ["007", "b"]
 
     for cell, word in [(1234567890123456, "rounded"), ("=1+1", "formula"), ("#REF!", "error"), (DAY, "date")]:
         refused(workbook(dir / "bad.xlsx", [*table, [cell, DAY, "A", "B", 1, "CNY"]]), "line 4", word)
@@ -138,17 +139,13 @@ def workbooks(dir: Path) -> None:
 
 def unseen(dir: Path) -> None:
     """No payment is booked or left out without a word."""
-
-    def warned(file: Path, *flags: str) -> str:
-        line = [str(TERCET), "import", str(file), "--check", *flags]
-        return subprocess.run(line, capture_output=True, text=True, timeout=120, check=True).stderr
-
     file = workbook(dir / "unseen.xlsx", [HEADER, ["1", DAY, "A", "B", 40, "CNY"], ["2", DAY, "A", "C", 650, "CNY"]])
-    assert warned(file) == ""
+    assert len(rows(file)) == 2
     book = openpyxl.load_workbook(file)
     book["Payments"].row_dimensions[3].hidden = True
     book.save(file)
-    assert len(rows(file)) == 2 and re.search("1 hidden .*line 3.* 650.00 CNY", warned(file))
+    refused(file, "1 row", "line 3", "--anyway=hidden-rows")
+    assert len(rows(file, *anyway("hidden-rows"))) == 2
     late = book.create_sheet("Late")
     late.append([name.replace("amount", "Value") for name in HEADER])
     late.append(["3", DAY, "B", "C", 9, "CNY"])
@@ -156,7 +153,7 @@ def unseen(dir: Path) -> None:
         book["Payments"].sheet_state = state
         book.save(file)
         refused(file, "--sheet", "Payments", "Late")
-    assert '"Late"' in warned(file, "--sheet", "Payments")
+    refused(file, '"Late"', "unread-sheet", flags=("--sheet", "Payments"))
     (dir / "page.xls").write_text("<html><body><table><tr><td>id<td>date</table></body></html>")
     refused(dir / "page.xls", "HTML", "xlsx")
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from kit import DAY, ROOT, TERCET, Cluster, finished, skip_part, wait_for
 from kit.delivery import BANKS, A, B, C, House
+from kit.importing import declare_banks, mark
 from kit.receiving_banks import Banks
 from kit.restores import Backups, Named
 from kit.settlement import pay
@@ -40,7 +41,8 @@ def standby(node, dir):
     j.tercet("import", *j.traffic(), "--payload", "full")
     j.deliver("--envelope")
     head = j.head()
-    assert "is new" in j.tercet("deliver", "--out", "typo")[1] and not files(j.dir / "typo")
+    assert "--last-file" in j.tercet("deliver", "--out", "typo", code=3)[1]
+    assert "is new" in j.tercet("deliver", "--out", "typo", "--begin")[1] and not files(j.dir / "typo")
     assert j.rows("deliver", "--out", "out")[0]["files"] == 0 and j.head() == head, "a plan causes no further plan"
     j.tercet("import", *j.traffic(), "--payload", "hash")
     j.tercet("deliver", "--out", "typo", "--originals", "inbox")
@@ -78,7 +80,7 @@ def older_outbox(node, dir):
     j.tercet("import", *j.traffic(), "--payload", "full")
     j.deliver("--local")
     j.tercet("import", *j.traffic(), "--payload", "full")
-    j.tercet("deliver", "--out", "typo")
+    j.tercet("deliver", "--out", "typo", "--begin")
     assert "--adopt" in j.deliver(code=3)
     j.deliver("--adopt")
     j.check()
@@ -86,7 +88,7 @@ def older_outbox(node, dir):
     nothing = ",".join(f"{bank}=0" for bank in BANKS)
     assert "--void-from 1`" in j.tercet("deliver", "--out", "late", "--last-file", nothing, code=6)[1] and not files(j.dir / "late")
     j.tercet("import", *j.traffic(), "--payload", "full")
-    j.tercet("deliver", "--out", "spare")
+    j.tercet("deliver", "--out", "spare", "--begin")
     hand_over(j.banks, j.dir / "spare")
     j.check()
 
@@ -119,7 +121,7 @@ def failed_close(node, dir):
     j.tercet("import", j.table((A, B)), "--payload", "full")
     staged = j.dir / f"out/.deliver/batch-1/{B}+00000001-session-1-CNY.credits.csv"
     tracer = ["strace", "-f", "-qq", "-o", "/dev/null", "-P", staged, "-e", "trace=close", "-e", "inject=close:error=EDQUOT"]
-    done = subprocess.run([*tracer, *j.command("out")], capture_output=True, text=True, timeout=120, check=False)
+    done = subprocess.run([*tracer, *j.command("out"), "--begin"], capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 1 and "quota" in done.stderr and not files(j.dir / "out"), done
     j.deliver()
     j.check()
@@ -134,7 +136,7 @@ def restored(dir):
         j = House(original["a1"], dir, "restored")
         j.tercet("import", j.table((A, B)), "--payload", "full")
         j.deliver()
-        j.tercet("deliver", "--out", "spare")
+        j.tercet("deliver", "--out", "spare", "--begin")
         backups.take(original, original["a1"])
         lost = j.table((A, B))
         j.tercet("import", lost, "--payload", "full")
@@ -162,14 +164,16 @@ def roles(dir):
 
         def tercet(who, *words, code=0, stdin=""):
             where = ["--endpoint", cluster["b1"].endpoint, "--certs", cluster.pki.dir / who.replace("/", "-")]
-            command = [TERCET, *words, *where, *["--journal", "roles"] * (words[0] != "access")]
+            command = [TERCET, *words, *where, *["--journal", "roles"] * (words[0] not in ("access", "journal"))]
             return finished(command, code, timeout=120, stdin=stdin, cwd=dir)
 
         def append(who, key, entry):
             return tercet(who, "append", "--file", "-", stdin=json.dumps({"key": key, "businessDate": DAY, **entry}), code=None).stderr
 
         (dir / "rows.csv").write_text(f"id,date,from,to,amount,currency\n1,{DAY},{A},{B},5,CNY\n")
-        tercet(OPERATOR, "import", "rows.csv", "--init")
+        tercet(OPERATOR, "journal", "create", "roles", "--currency", "CNY", "--business-date", DAY)
+        declare_banks(cluster["b1"].endpoint, "roles", (A, B), "--certs", cluster.pki.dir / OPERATOR.replace("/", "-"))
+        tercet(OPERATOR, "import", mark(dir / "rows.csv"), "--sender", A)
         tercet(OFFICER, "access", "apply", ROOT / "node/deploy/ansible/example/access.toml")
         wait_for("the table is in force", lambda: tercet(WRITER, "access", "show", code=None).returncode != 0)
         for who, key, entry in [
@@ -180,10 +184,11 @@ def roles(dir):
             (DELIVERER, "settle-1-CNY-step-1", {"kind": "NOTE"}),
         ]:
             assert "PERMISSION_DENIED" in append(who, key, entry), (who, key)
-        as_reader, as_deliverer = (tercet(who, "deliver", "--out", "roles-out", "--json") for who in (WRITER, DELIVERER))
-        assert "role deliverer" in as_reader.stderr and not as_deliverer.stderr
-        assert [(told["recorded"], told["files"]) for told in (json.loads(as_reader.stdout), json.loads(as_deliverer.stdout))] == [(False, 1), (True, 0)]
-        assert json.loads(tercet(DELIVERER, "deliver", "--out", "roles-spare", "--json").stdout)["files"] == 0
+        first = ("deliver", "--out", "roles-out", "--begin", "--json")
+        assert "role deliverer" in tercet(WRITER, *first, code=3).stderr and not files(dir / "roles-out")
+        as_deliverer = tercet(DELIVERER, *first)
+        assert json.loads(as_deliverer.stdout)["files"] == 1 and not as_deliverer.stderr
+        assert json.loads(tercet(DELIVERER, "deliver", "--out", "roles-spare", "--begin", "--json").stdout)["files"] == 0
         assert sum(Banks(dir / "roles-out").collect().accounts().values()) == 5
 
 

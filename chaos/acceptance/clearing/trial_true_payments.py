@@ -21,6 +21,7 @@ from kit.iso_messages import decimal
 from kit.payment_banks import Banks, days_after, has_ids
 from kit.payment_forms import BANKS, CUSTOMER, FOREIGN, HOUSE, INSTITUTION, REPORT, RETURN, Sheet, saved_again, xml_file
 from kit.payment_oracle import Journal, Wrong, demand
+from kit.settlement import anyway
 
 KINDS = {}
 WORKBOOKS = ("xlsx", "second_sheet", "hidden_sheet", "hidden_rows", "formulas")
@@ -63,8 +64,8 @@ class Game:
     def deliver(self, files, *flags, is_clean=True):
         """Imports files that may come again at any time."""
         self.history += files
-        init = ["--init", "--system", HOUSE] if self.rng.random() < 0.3 else []
-        return self.journal.deliver(files, *(flags or init), is_clean=is_clean)
+        house = ["--system", HOUSE] if self.rng.random() < 0.3 else []
+        return self.journal.deliver(files, *(flags or house), is_clean=is_clean)
 
     def pay(self, lines, is_clean=True, **how):
         files = self.banks.files(lines, **how)
@@ -155,7 +156,7 @@ class Game:
         self.pay(lines)
         lines = self.banks.rows()
         file, bank = self.forms.csv(lines), self.rng.choice(lines[0].money[:2]).encode()
-        self.deliver([replace(file, data=file.data.replace(bank, bank.lower()))], "--init", is_clean=False)
+        self.deliver([replace(file, data=file.data.replace(bank, bank.lower()))], is_clean=False)
         self.pay(lines, as_rows=0)
 
     @kind
@@ -182,10 +183,11 @@ class Game:
 
     @kind
     def newcomer(self):
-        """Payments to a bank without an account wait until `--init` declares it."""
+        """Payments to a bank without an account wait until it is declared."""
         files = self.banks.files(self.banks.payments(payee="EEEECNWH"))
         self.journal.deliver(files, is_clean=False)
-        self.deliver(files, "--init")
+        self.journal.declare("EEEECNWH")
+        self.deliver(files)
 
     @kind
     def xlsx(self):
@@ -200,7 +202,8 @@ class Game:
         for sheet in sheets:
             if not sheet.is_hidden:
                 part = replace(file, rows=self.forms.numbered(sheet.lines))
-                self.journal.deliver([part], "--sheet", sheet.name, *["--column", f"amount={ODD}"] * (sheet.amount_header == ODD))
+                column = ["--column", f"amount={ODD}"] * (sheet.amount_header == ODD)
+                self.journal.deliver([part], "--sheet", sheet.name, *column, *anyway("unread-sheet"))
 
     @kind
     def second_sheet(self):
@@ -217,14 +220,16 @@ class Game:
 
     @kind
     def hidden_rows(self):
-        """Rows that a filter hides are payments, too, but the user is told."""
-        done = self.deliver([self.forms.workbook(Sheet("Payments", self.banks.rows(3, 6), hidden_rows=2))])
-        demand("hidden" in done.said.read_text().partition("\n")[2], f"{done.inbox}: no word of the hidden rows")
+        """Rows that a filter hides are payments, too, once the operator has said so."""
+        file = self.forms.workbook(Sheet("Payments", self.banks.rows(3, 6), hidden_rows=2))
+        done = self.journal.deliver([file], is_clean=False)
+        demand("hidden-rows" in done.said.read_text() and not done.statuses(), f"{done.inbox}: the hidden rows have held nothing back")
+        self.deliver([file], *anyway("hidden-rows"))
 
     @kind
     def formulas(self):
         lines = self.banks.rows()
-        self.journal.deliver([self.forms.workbook(Sheet("Payments", lines, is_uncalculated=True))], "--init", is_clean=False)
+        self.journal.deliver([self.forms.workbook(Sheet("Payments", lines, is_uncalculated=True))], is_clean=False)
         self.pay(lines, as_rows=0)
 
     @kind

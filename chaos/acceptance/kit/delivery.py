@@ -5,6 +5,7 @@ import json
 from collections import Counter
 
 from kit import DAY, TERCET
+from kit.importing import mark
 from kit.iso_messages import agent, wrap
 from kit.receiving_banks import Banks, text
 from kit.settlement import Journal, named
@@ -13,7 +14,18 @@ A, B, C = BANKS = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ"
 UETRS = [f"7e2ce700-0000-4000-8000-00000000000{number}" for number in range(3)]
 
 
-class House(Journal):
+class Desk(Journal):
+    """Its imports may debit any bank unless they name their sender, and its banks collect from the outbox `out`."""
+
+    def tercet(self, *words, **how):
+        if words[0] == "import" and "--sender" not in words:
+            words += ("--any-sender",)
+        elif words[:3] == ("deliver", "--out", "out") and "--local" not in words and not (self.dir / "out/.deliver/plans").exists():
+            words += ("--begin",)
+        return super().tercet(*words, **how)
+
+
+class House(Desk):
     """A journal with an inbox. `due` is what its senders want each customer to get."""
 
     def __init__(self, node, dir, name):
@@ -24,7 +36,7 @@ class House(Journal):
     def send(self, content, ending="xml"):
         path = self.dir / "inbox" / f"{next(self.ids):04}.{ending}"
         path.write_text(content, encoding="utf-8")
-        return path
+        return mark(path) if ending == "csv" else path
 
     def message(self, root, transactions, more=""):
         header = f"<MsgId>M{next(self.ids)}</MsgId><NbOfTxs>{len(transactions)}</NbOfTxs><IntrBkSttlmDt>{DAY}</IntrBkSttlmDt>{more}"
@@ -86,13 +98,15 @@ class House(Journal):
         assert got == due, set(got.items()) ^ set(due.items())
 
 
-class Inbox(Journal):
+class Inbox(Desk):
     def __init__(self, node, dir, name):
         super().__init__(node, dir, name, named(*BANKS))
         (self.dir / "inbox").mkdir()
 
     def save(self, name, text):
         (self.dir / "inbox" / name).write_text(text, encoding="utf-8")
+        if name.endswith(".csv"):
+            mark(self.dir / "inbox" / name)
         return f"inbox/{name}"
 
     def message(self, name, root, transaction, date=f"<IntrBkSttlmDt>{DAY}</IntrBkSttlmDt>", message_id=None):

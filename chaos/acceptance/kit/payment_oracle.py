@@ -3,24 +3,29 @@
 What a user can demand, whatever the files are:
 - The journal holds the payments that were answered as accepted, each once, between the right banks, and nothing else.
 - What is no true payment is never accepted, and no payment is accepted on two different terms.
-- A payment that was delivered cleanly is accepted.
+- A payment that was delivered cleanly is accepted, at the latest once the operator has said that it repeats no other.
 - Exit code 0 means that no order of the files was left out, and it is given if all were accepted.
 """
 
 import csv
 import json
+import re
 import subprocess
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-from kit import EXIT_UNKNOWN, TERCET, finished, json_lines
+from kit import EXIT_IN_PART, EXIT_UNKNOWN, TERCET, finished, json_lines
+from kit.importing import mark
 from kit.iso_messages import decimal
 from kit.payment_forms import BANKS, HOUSE, MEMBER_IDS
+from kit.protocol import NO_FLOOR
 
 ACCEPTED = {"ACSP", "ACWC"}
 FIRST_DAY = "2026-01-05"
+# In the answer to a payment that only looks like an earlier one.
+WAITS = "waits until the clearing house knows"
 
 
 class Wrong(AssertionError):
@@ -98,8 +103,10 @@ class Journal:
         return json_lines(finished(self.command(*words), stdin=stdin, timeout=300).stdout)
 
     def create(self, *flags):
-        self.ask("journal", "create", "--currency", "CNY", "--business-date", FIRST_DAY, "--sessions", "--declared-accounts", *flags)
+        self.ask("journal", "create", "--currency", "CNY", "--business-date", FIRST_DAY, *flags)
         rules = [{"account": bank, "participant": bank, "role": "SETTLEMENT" if bank == HOUSE else "POSITION"} for bank in [*BANKS, HOUSE]]
+        if self.program == TERCET:
+            rules = [rule | {"limits": [{"currency": "CNY", "floor": str(NO_FLOOR)}]} for rule in rules]
         entries = [{"key": rule["account"], "kind": "ACCOUNT", "businessDate": FIRST_DAY, "account": rule} for rule in rules]
         self.ask("append", "--file", "-", stdin=json.dumps(entries))
 
@@ -107,12 +114,19 @@ class Journal:
         for bank, member_id in MEMBER_IDS.items():
             self.ask("account", "alias", member_id, "--participant", bank)
 
+    def declare(self, bank):
+        self.ask("account", "declare", bank, "--role", "position", "--participant", bank, "--currency", "CNY", "--unlimited")
+
     def prepare(self, files, *flags, port=None):
+        """An override is for all the files."""
         inbox = self.dir / f"{len(self.runs):03}"
         inbox.mkdir()
-        for at, file in enumerate(files):
-            (inbox / f"{at:03}{file.suffix}").write_bytes(file.data)
-        run = Run(inbox, files, self.command("import", inbox, "--answers", inbox.with_suffix(".answers"), *flags, port=port))
+        paths = [inbox / f"{at:03}{file.suffix}" for at, file in enumerate(files)]
+        for path, file in zip(paths, files, strict=True):
+            path.write_bytes(file.data)
+            mark(path)
+        flags += ("--any-sender",) * ("--sender" not in flags)
+        run = Run(inbox, files, self.command("import", *(paths if "--reason" in flags else [inbox]), "--answers", inbox.with_suffix(".answers"), *flags, port=port))
         self.runs.append(run)
         self._unjudged.append(run)
         return run
@@ -125,6 +139,11 @@ class Journal:
             process.kill()
         if run.code == EXIT_UNKNOWN:
             run.code = subprocess.run(run.command, capture_output=True, timeout=300, check=False).returncode
+        answers = run.inbox.with_suffix(".answers")
+        if run.code == EXIT_IN_PART and any(WAITS.encode() in path.read_bytes() for path in answers.glob("[!.]*")):
+            rows = json_lines(finished(run.command, (0, EXIT_IN_PART), timeout=300).stdout)
+            names = [name for row in rows if WAITS in row["why"] for name in re.findall("--not-repeated '(.*)'", row["warnings"][-1])]
+            run.code = finished([*run.command, *(f"--not-repeated={name}" for name in names)], None, timeout=300).returncode
 
     def expect(self, lines):
         """These lines were delivered cleanly."""

@@ -1,4 +1,4 @@
-"""The released `tercet import` and today's share a journal, before and after an upgrade. Neither books the other's payments again.
+"""The released `tercet import` and today's share a journal, before and after an upgrade. Today's waits for the raise, and neither books the other's payments again.
 
     TERCET_RELEASED_BIN=... python chaos/acceptance release_import_upgrade
 
@@ -9,7 +9,7 @@ import random
 from dataclasses import replace
 
 import pytest
-from kit import LONG_RTT_MS, TERCET, Cluster, terminate
+from kit import EXIT_REFUSED, LONG_RTT_MS, TERCET, Cluster, finished, terminate
 from kit.payment_banks import Banks, days_after, has_ids
 from kit.payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet
 from kit.payment_oracle import ACCEPTED, Journal, demand
@@ -36,7 +36,7 @@ class Upgrade:
         self.has_aliases = False
         # The released import's runs, and the payments that they have booked.
         self.released_runs, self.released_truths = [], set()
-        self.journal.create()
+        self.journal.create("--sessions", "--declared-accounts")
 
     def use(self, program):
         self.journal.program = program
@@ -81,12 +81,14 @@ class Upgrade:
         return files
 
     def declare_aliases(self):
-        """The released import has made a bank of a member id. What that has paid is not paid again under the BIC of which it is an alias."""
+        """A member id was declared as a bank. What that has paid is not paid again under the BIC of which it is an alias."""
         journal, banks, member_id = self.journal, self.banks, MEMBER_IDS[BANKS[0]]
+        self.use(TERCET)
+        journal.declare(member_id)
         self.use(RELEASED)
         lines = banks.payments(6, 6, payer=member_id, payee=BANKS[1], kind=CUSTOMER, anchor="tx_id")
         lines = [replace(line, tx_id=f"N{line.truth}", uetr=banks.new_uetr()) for line in lines]
-        done = journal.deliver(banks.files(lines), "--init")
+        done = journal.deliver(banks.files(lines))
         self.released_runs.append((done.files, done.statuses()))
         self.released_truths |= {line.truth for line in lines}
         self.use(TERCET)
@@ -95,9 +97,18 @@ class Upgrade:
         table = banks.forms.csv(list(map(banks.varied, lines)))
         journal.deliver([replace(table, data=table.data.replace(member_id.encode(), BANKS[0].encode()))])
 
-    def day(self):
+    def today_waits(self):
+        """It answers nothing. The released import books the same files afterwards."""
+        self.use(RELEASED)
+        files = self.banks.files(self.banks.payments())
+        inbox = self.journal.prepare(files)
+        said = finished([TERCET, *inbox.command[1:]], EXIT_REFUSED).stderr
+        demand("level 6" in said and not inbox.statuses() and not self.journal.count_unanswered(), f"{inbox.inbox}: import has not waited")
+        return files
+
+    def day(self, is_converted):
         self.released_books()
-        files = self.today_knows_them() + self.today_books(self.banks.payments(30, 30))
+        files = self.today_knows_them() + self.today_books(self.banks.payments(30, 30)) if is_converted else self.today_waits()
         self.use(RELEASED)
         self.journal.deliver(files)
         self.journal.audit_balances()
@@ -111,16 +122,17 @@ def trial(dir):
     with Cluster(dir, rtt_ms=LONG_RTT_MS, start=False) as cluster:
         cluster.start(program=RELEASED)
         upgrade, level = Upgrade(cluster), cluster["a1"].levels().level
-        upgrade.day()
+        upgrade.day(is_converted=False)
         terminate(*cluster)
         cluster.start()
-        upgrade.day()
+        upgrade.day(is_converted=False)
         assert cluster.leader().levels().level == level
+        cluster.leader().says("journal", "decide", "shared", "--accept-rules", "--floors", "unlimited", "--class", "city", "--reason", "a trial")
         cluster.leader().says("level", "raise")
         cluster.registered()
-        upgrade.day()
+        upgrade.day(is_converted=True)
         upgrade.declare_aliases()
-        upgrade.day()
+        upgrade.day(is_converted=True)
         levels = f"levels {level} and {cluster.leader().levels().level}"
     return f"{len(upgrade.journal.accepted)} payments and returns, each booked once at {levels}"
 
