@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from kit import ALONE, CITY, ROOT, TERCET, Cluster, finished, json_lines, skip_part, wait_for
+from kit.settlement import anyway
 from kit.takeover import take_over
 
 HOLIDAY_WEEK = """journals = ["week"]
@@ -66,6 +67,15 @@ class Desk:
     def create(self, journal, date, *flags):
         self("journal", "create", journal, "--currency", "CNY", "--business-date", date, *flags)
 
+    def open(self, journal, date, *flags):
+        """Creates a journal with the clearing house and two banks."""
+        self.create(journal, date, *flags)
+        self("account", "declare", "TERCET", "--journal", journal, "--role", "settlement")
+        for bank in ("AAAACNBJ", "BBBBCNBJ"):
+            self(
+                "account", "declare", bank, "--journal", journal, "--role", "position", "--participant", bank, "--currency", "CNY", "--floor=-100.00"
+            )
+
     def state(self, journal):
         (shown,) = self.rows("journal", "show", journal)
         return shown["businessDate"], int(shown["head"].get("seq", 0))
@@ -77,7 +87,9 @@ class Desk:
     def pay(self, journal, payments, *flags, code=0):
         """Imports rows of id, date and amount, and returns their statuses."""
         text = "id,date,from,to,amount,currency\n" + "".join(f"{id},{date},AAAACNBJ,BBBBCNBJ,{amount},CNY\n" for id, date, amount in payments)
-        return [row["status"] for row in self.rows("import", self.write("rows.csv", text), "--journal", journal, *flags, code=code)]
+        file = self.write("rows.csv", text)
+        self.write("rows.csv.done", "")
+        return [row["status"] for row in self.rows("import", file, "--sender", "AAAACNBJ", "--journal", journal, *flags, code=code)]
 
     def unchanged(self, journal, *words, **how):
         before, done = self.state(journal), self(*words, **how)
@@ -101,7 +113,8 @@ def a_holiday_week(desk):
     dates = [str(datetime(2025, 9, 26, tzinfo=UTC).date() + timedelta(days=after)) for after in range(18)]
     payments = [(f"P{date}", date, "1.00") for date in dates]
     expected = ["ACSP" if date in BUSINESS_DAYS else "ACWC" for date in dates]
-    assert desk.pay("week", payments[:1], "--init", "--roll-late") == ["ACSP"]
+    desk.open("week", dates[0], "--roll-late")
+    assert desk.pay("week", payments[:1]) == ["ACSP"]
     foreseen = desk.rows("calendar", "run", file, "--dry-run", "--until", "2025-10-13 10:00")
     taken = []
     for count, date in enumerate(dates, 1):
@@ -116,9 +129,10 @@ def a_holiday_week(desk):
 
 
 def closed_days_without_the_journals_rule(desk):
-    assert desk.pay("plain", [("A", "2025-09-29", "1.00")], "--init") == ["ACSP"]
+    desk.open("plain", "2025-09-29")
+    assert desk.pay("plain", [("A", "2025-09-29", "1.00")]) == ["ACSP"]
     for closing, following in [("2025-09-29", "2025-09-30"), ("2025-09-30", "2025-10-09")]:
-        desk("day", "cut", "--journal", "plain", "--closing", closing, "--next", following)
+        desk("day", "cut", "--journal", "plain", "--closing", closing, "--next", following, *anyway("skipped-days"))
     assert desk.pay("plain", [("B", "2025-10-02", "1.00")], code=6) == ["RJCT"]
     rows = [(id, f"2025-{date}", "1.00") for id, date in zip("ABCDEF", ["09-29", "10-02", "09-29", "09-30", "10-04", "10-11"], strict=True)]
     for flags in (["--roll-late"], ["--roll-late"], []):
@@ -127,8 +141,8 @@ def closed_days_without_the_journals_rule(desk):
 
 
 def downtime_and_several_machines(desk):
-    desk.create("busy", day(-4), "--sessions")
-    desk.create("dates", day(-2))
+    desk.create("busy", day(-4))
+    desk.create("dates", day(-2), "--no-sessions")
     file = desk.write("busy.toml", living("busy", "dates"))
     assert desk.unchanged("busy", "calendar", "run", file, "--dry-run").count("busy: due") == 4 * 3 + 1
     assert "looks ahead" in desk.unchanged("busy", "calendar", "run", file, "--until", f"{day(1)} 12:00", code=2)
@@ -138,7 +152,7 @@ def downtime_and_several_machines(desk):
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda node: desk("calendar", "run", file, node=node), ["a1", "b2", "c1"]))
     assert desk.sessions("busy") == sorted([day(after) for after in range(-4, 0)] * 3) + [day(0)] * 2
-    assert desk.state("dates") == (day(0), 2)
+    assert desk.state("dates") == (day(0), 3)
     assert f"next {day(0)} 21:00" in desk.unchanged("busy", "calendar", "run", file)
     if shutil.which("faketime"):
         desk.create("slow", day(-1))
@@ -148,54 +162,53 @@ def downtime_and_several_machines(desk):
     else:
         skip_part("the wrong clock: faketime is not installed")
     # An operator has stood in for the timer, and another journal's name is mistyped.
-    desk.create("hand", day(0), "--sessions")
+    desk.create("hand", day(0))
     desk("session", "close", 1, "--journal", "hand")
     assert "journal hnad" in desk.unchanged("hand", "calendar", "run", desk.write("hand.toml", living("hnad", "hand")), code=3)
 
 
 def slips(desk):
-    assert desk.pay("slip", [("A", day(-1), "1.00")], "--init") == ["ACSP"]
+    desk.open("slip", day(-1))
+    assert desk.pay("slip", [("A", day(-1), "1.00")]) == ["ACSP"]
     file, of = desk.write("slip.toml", living("slip")), ("--journal", "slip")
-    assert "session 1" in (said := desk.unchanged("slip", "session", "close", 1, *of, "--dry-run", "--strict")) and "implausible" not in said
+    assert "session 1" in (said := desk.unchanged("slip", "session", "close", 1, *of, "--dry-run")) and "implausible" not in said
     desk("session", "close", 1, *of, "--calendar", file)
-    assert "nothing would be appended" in desk.unchanged("slip", "session", "close", 1, *of, "--dry-run", "--strict")
-    assert "session 2 is empty" in desk.unchanged("slip", "session", "close", 2, *of, "--strict", code=3)
+    assert "nothing would be appended" in desk.unchanged("slip", "session", "close", 1, *of, "--dry-run")
     cut = ("day", "cut", *of, "--closing", day(-1), "--next")
-    assert "passes over 27 days" in desk.unchanged("slip", *cut, day(27), "--dry-run")
-    assert "mistyped" in desk.unchanged("slip", *cut, day(27), "--strict", code=3)
+    assert "passes over 27 days" in desk.unchanged("slip", *cut, day(27), "--dry-run", *anyway("skipped-days"))
+    assert "mistyped" in desk.unchanged("slip", *cut, day(27), code=3)
     assert f"is {day(0)}, not" in desk.unchanged("slip", *cut, day(1), "--calendar", file, code=3)
     for _ in range(2):
         assert not desk(*cut, day(0), "--calendar", file).stderr
     seal = ("day", "seal", day(-1), *of)
     assert "--close-late" in desk.unchanged("slip", *seal, "--dry-run", code=3)
-    said = desk.unchanged("slip", *seal, "--close-late", "--dry-run")
+    said = desk.unchanged("slip", *seal, "--close-late", "--dry-run", *anyway("unsettled"))
     assert "late session 4 would end" in said and f"{day(-1)} would be sealed" in said and "session 1 of" in said, said
-    desk.unchanged("slip", *seal, "--close-late", "--strict", code=3)
+    desk.unchanged("slip", *seal, "--close-late", code=3)
     assert "only at" in desk.unchanged("slip", "day", "cut", *of, "--closing", day(0), "--next", day(1), "--calendar", file, code=3)
-    # Without a flag it is done, as ever.
-    assert "implausible" in desk("day", "cut", *of, "--closing", day(0), "--next", day(27)).stderr
+    assert "implausible" in desk("day", "cut", *of, "--closing", day(0), "--next", day(27), *anyway("skipped-days")).stderr
     assert "mistyped" in desk.unchanged("slip", "calendar", "run", file, code=3)
     assert desk.pay("slip", [("B", day(1), "1.00")], "--roll-late") == ["ACWC"]
-    said = desk.unchanged("slip", "day", "seal", day(0), *of, "--close-late", "--dry-run")
+    said = desk.unchanged("slip", "day", "seal", day(0), *of, "--close-late", "--dry-run", *anyway("unsettled"))
     assert said.count("would be sealed") == 2 and "session 1 of" in said, said
-    assert "is not settled" in desk(*seal).stderr
-    assert "nothing would be appended" in desk.unchanged("slip", *seal, "--dry-run", "--strict")
+    assert "is not settled" in desk(*seal, *anyway("unsettled")).stderr
+    assert "nothing would be appended" in desk.unchanged("slip", *seal, "--dry-run")
 
 
 def settle(desk, session):
-    desk("settle", "prepare", session, "--journal", "live", "--out", f"rtgs{session}", "--anyway")
+    desk("settle", "prepare", session, "--journal", "live", "--out", f"rtgs{session}", "--value-date", day(0))
     desk("settle", "final", session, "--journal", "live", "--reference", f"R{session}")
 
 
 def alarms(desk):
     desk.alarms("live", "off_calendar")
-    assert desk.pay("live", [("A", day(-1), "79.00")], "--init") == ["ACSP"]
+    desk.open("live", day(-1))
+    assert desk.pay("live", [("A", day(-1), "79.00")]) == ["ACSP"]
     desk("journal", "amend", "--journal", "live", "--hold-timeout", "30s")
-    desk("account", "limit", "AAAACNBJ", "--journal", "live", "--currency", "CNY", "--floor=-100.00")
     desk.alarms("live", "cut_off_missed")
     wait_for("the cap is seen", lambda: desk.gauges().get(("live", "cap_used_permille")) == 790)
     desk.pay("live", [("B", day(-1), "1.00")])
-    desk("deliver", "--journal", "live", "--out", "outbox")
+    desk("deliver", "--journal", "live", "--out", "outbox", "--begin")
     desk.alarms("live", "cut_off_missed", "cap_nearly_used")
     assert 'account "AAAACNBJ" has used 80 % of its cap in CNY' in desk("status").stdout
     before = time.time()
@@ -241,14 +254,14 @@ def alarms(desk):
 
 
 def roles_and_a_takeover(dir):
-    """A bank sees no alarm of another's journal, and a clearing operator's timer goes on with the one node that is left."""
+    """A bank sees no alarm of another's journal, and a clearing operator's timer waits for the recovery, or for a waiver."""
     grants = [("svc/trial", ["operator", "security-admin"], []), ("svc/timer", ["clearing-operator"], ["live"]), ("svc/bank", ["reader"], ["own"])]
     table = "".join(f'[[grants]]\nwho = "{who}"\nroles = {roles}\n' + f"journals = {names}\n" * bool(names) for who, roles, names in grants)
     with Cluster(dir, tls=True, start=False) as cluster:
         desk, (timer, bank) = Desk(cluster), (("--certs", cluster.pki.client(who)) for who in ("svc/timer", "svc/bank"))
         file = desk.write("nodes.toml", living("live"))
         cluster.start_all("--calendar", str(dir / file)).whole().registered()
-        desk.create("live", day(-1), "--sessions")
+        desk.create("live", day(-1), "--class", "city")
         desk("access", "apply", desk.write("access.toml", table + ALONE))
         cluster.wait_for_first_access_table()
         desk.alarms("live", "cut_off_missed")
@@ -256,6 +269,9 @@ def roles_and_a_takeover(dir):
         wait_for("c1 has all", lambda: cluster["c1"].group().applied_index == cluster.leader().group().last_index)
         cluster.kill(*CITY)
         take_over(cluster["c1"])
+        for flags in ([], ["--dry-run"]):
+            assert "The calendar waits" in desk("calendar", "run", file, *timer, *flags, node="c1", code=3).stderr
+        desk("session", "close", 1, "--journal", "live", *timer, *anyway("whole-recovery"), node="c1")
         assert desk.rows("calendar", "run", file, *timer, node="c1")[-1]["date"] == day(0)
 
 

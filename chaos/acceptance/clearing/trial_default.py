@@ -14,7 +14,7 @@ DEPOSITS = {"collateral-A": 200_00, "fund": 300_00}
 
 
 @pytest.mark.patient
-@pytest.mark.covers("import", "append", "session close", "settle prepare", "settle cover", "settle final", "settle repay")
+@pytest.mark.covers("pay", "append", "session close", "settle prepare", "settle cover", "settle final", "settle repay")
 def trial(dir: Path) -> None:
     page = (ROOT / "docs/clearing/default.md").read_text(encoding="utf-8")
     session, ready, cover, final, late, rest = re.findall(r"^```sh\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)

@@ -1,4 +1,4 @@
-"""A month of clearing through the command line, with killed leaders and a takeover, against a replay in plain Python.
+"""A month of clearing through the command line, with killed leaders and a takeover, against a replay in plain Python. No step has an override.
 
     TERCET_MONTH_DAYS=3 TERCET_MONTH_PAYMENTS=60 python chaos/acceptance trial_month
 

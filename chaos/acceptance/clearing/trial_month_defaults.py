@@ -15,11 +15,11 @@ for name, value in {"DAYS": "5", "PAYMENTS": "60", "BANKS": "12", "KILLS": "0"}.
     os.environ.setdefault(f"TERCET_MONTH_{name}", value)
 
 import pytest
-from kit import CITY, EXIT_REFUSED, NEAR_RTT_MS, ROOT, TERCET, Cluster, postings
+from kit import EXIT_REFUSED, NEAR_RTT_MS, ROOT, TERCET, Cluster, postings
 from kit.iso_messages import decimal
 from kit.month import BANKS, DATES, DAYS, HOUSE, SEED, Line, Month, Session, expect, statement_in_csv
+from kit.settlement import anyway
 from kit.settlement_models import CentralBank, Readers, agree
-from kit.survivors import take_over
 
 COLLATERAL, FUND = 100_00, 1_000_00
 DEPOSITS = {f"collateral-{bank}": COLLATERAL for bank in BANKS} | {"fund": FUND}
@@ -46,8 +46,12 @@ class BadMonth(Month):
         file.write_text("\n".join(json.dumps({"key": f"deposit-{at}", "businessDate": DATES[0], **one}) for at, one in enumerate(entries)))
         self.tercet.text("append", "--file", file)
 
-    def in_debt(self, session: Session) -> set[str]:
-        return super().in_debt(session) | {bank for bank, owed in self.claims.items() if owed}
+    def prepare(self, session: Session, *flags: str) -> None:
+        if any(owed and session.nets[bank] > 0 for bank, owed in self.claims.items()):
+            self.tercet.text("settle", "prepare", session.number, "--value-date", self.replay.open.date, "--dry-run", code=EXIT_REFUSED)
+            self.seen["payout to a debtor"] += 1
+            flags += anyway("payee-in-default")
+        super().prepare(session, *flags)
 
     def lose_the_city(self, late: Session) -> None:
         """Here the city is lost during the default."""
@@ -80,7 +84,7 @@ class BadMonth(Month):
             else:
                 self.finalise(session)
             agree(self.central, self.readers, self.compare(), DEPOSITS)
-        if self.tercet.is_whole and self.seen["payout to a debtor"] and any(self.claims.values()):
+        if self.seen["payout to a debtor"] and any(self.claims.values()):
             self.pay_late()
 
     def book_final(self, session: Session, reference: str, *flags: object) -> None:
@@ -89,7 +93,7 @@ class BadMonth(Month):
 
     def wrong_reference(self, session: Session) -> None:
         number, tercet = session.number, self.tercet
-        self.book_final(session, "RTGS-1")
+        self.book_final(session, "RTGS-1", *anyway("reference-used"))
         assert "is the reference of session 1 already" in tercet.stderr, tercet.stderr
         tercet.text("settle", "correct", number, "--reference", f"RTGS-{number}", "--out", self.dir / f"notices-{number}")
         self.send()
@@ -125,6 +129,8 @@ class BadMonth(Month):
             second,
             "--paid",
             f"{first}={decimal(part)}",
+            "--paid",
+            f"{second}=0",
             "--from",
             ",".join(DEPOSITS),
         ]
@@ -138,15 +144,14 @@ class BadMonth(Month):
         assert all(abs(balances[f"share:{bank}"] - rest * share / sum(survivors.values())) < 2 for bank, share in survivors.items()), balances
         expect([row for row in tercet.rows("positions") if row.get("participant")], before, "the positions of the open session")
 
-        tercet.is_whole = False
-        self.cluster.kill(*CITY)
-        take_over(self.cluster["c1"])
+        self.take_over()
         assert tercet.rows(*cover)[0]["replayed"]
         self.book_final(session, f"RTGS-{number}", "--expect", rtgs)
         self.central.can_pay = {}
         self.seen["payout to a debtor"] = 0
         for bank in self.claims:
             tercet.text("account", "open", bank)
+        self.fail_back()
 
     def pay_late(self) -> None:
         """The first defaulter pays half of its debt, and then the rest. The second never does."""
@@ -158,9 +163,7 @@ class BadMonth(Month):
         self.central.pay_late(bank, amount)
         folders = ["--out", self.dir / f"rtgs-{number}", "--notices", self.dir / f"notices-{number}"]
         for _ in range(2):
-            self.tercet.text(
-                "settle", "repay", number, "--defaulter", bank, "--amount", decimal(amount), "--reference", f"LATE-{owed}", *folders
-            )
+            self.tercet.text("settle", "repay", number, "--defaulter", bank, "--amount", decimal(amount), "--reference", f"LATE-{owed}", *folders)
         self.claims[bank] -= amount
         agree(self.central, self.readers, self.compare(), DEPOSITS)
 
@@ -171,8 +174,9 @@ class BadMonth(Month):
         for day in DATES[:-1]:
             pack = self.dir / f"pack-{day}"
             self.tercet.text("pack", "make", day, "--out", pack)
-            subprocess.run([sys.executable, ROOT / "node/cli/verify_day.py", pack], stdout=subprocess.DEVNULL, check=True)
-            subprocess.run([TERCET, "pack", "verify", pack], stdout=subprocess.DEVNULL, check=True)
+            arguments = [pack, "--expect", self.tercet.rows("day", "show", day)[0]["day_hash"]]
+            subprocess.run([sys.executable, ROOT / "node/cli/verify_day.py", *arguments], stdout=subprocess.DEVNULL, check=True)
+            subprocess.run([TERCET, "pack", "verify", *arguments], stdout=subprocess.DEVNULL, check=True)
         self.tercet.text("verify")
 
 

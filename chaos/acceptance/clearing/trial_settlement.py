@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from kit import CITY, DAY, NEAR_RTT_MS, Cluster
 from kit.runbooks import assert_shown
-from kit.settlement import Journal, named, pay
+from kit.settlement import Journal, anyway, named, pay
 from kit.takeover import lose_the_city
 from pyiso20022.camt.camt_054_001_08 import Document as Notice
 from pyiso20022.pacs.pacs_009_001_08 import Document as Instructions
@@ -52,38 +52,112 @@ def second_day(node: Any, dir: Path) -> None:
 
 
 def what_needs_anyway(node: Any, dir: Path) -> None:
-    """A payout that was spent, and a settlement by hand. Session caps keep a bank from spending it."""
+    """A payout beyond a cap that was lowered, and a settlement by hand. A bank cannot spend a payout that is due."""
     j = Journal(node, dir, "spent", named("A", "B", "C"), cap=100, house=False)
     j.append(pay("A", "B", 100))
     j.close(1)
-    j.append(pay("B", "C", 200))
-    j.refused("no SETTLEMENT account", "settle", "prepare", 1, "--out", "rtgs", "--anyway")
-    j.tercet("account", "declare", "HOUSE", "--role", "settlement")
-    j.refused('"B" 1.00 CNY beyond its cap', "settle", "prepare", 1, "--out", "rtgs")
-    j.settle(1, "--anyway")
-    assert j.balances() == {"B": -200, "C": 200}
-    j.append(pay("HOUSE", "B", 200), pay("C", "HOUSE", 200))
-    j.close(2)
-    j.refused("by hand", "settle", "prepare", 2, "--out", "rtgs")
-    j.settle(2, "--anyway")
-    j.tercet("journal", "amend", "--session-caps")
-    j.append(pay("A", "B", 100))
-    j.close(3)
     assert "LIMIT_EXCEEDED" in j.append(pay("B", "C", 101), code=3)
     j.append(pay("B", "C", 100))
-    j.settle(3)
+    j.refused("no SETTLEMENT account", "settle", "prepare", 1, "--out", "rtgs")
+    j.declare("HOUSE", "settlement")
+    j.append({"kind": "ACCOUNT", "account": {"account": "B", "limits": [{"currency": "CNY", "floor": "0"}]}})
+    j.refused('"B" 1.00 CNY beyond its cap', "settle", "prepare", 1, "--out", "rtgs")
+    j.tercet("settle", "prepare", 1, "--out", "rtgs", "--anyway", code=2)
+    j.settle(1, *anyway("beyond-cap"))
+    assert j.balances() == {"B": -100, "C": 100}
+    j.append(pay("HOUSE", "B", 100), pay("C", "HOUSE", 100))
+    j.close(2)
+    j.refused("by hand", "settle", "prepare", 2, "--out", "rtgs")
+    j.settle(2, *anyway("settled-by-hand"))
 
 
-def payouts_add_up(node: Any, dir: Path) -> None:
-    """A prepared payout counts against the cap, although a later session is settled already."""
+def doubtful_finals(node: Any, dir: Path) -> None:
+    """A FINAL for the wrong session, under a used reference, or for a frozen debtor."""
     j = Journal(node, dir, "waiting", named("A", "B", "C", "D"), cap=100)
-    for session, payment in enumerate([pay("A", "B", 100), pay("D", "C", 1), pay("C", "B", 100)], 1):
+    for session, payment in enumerate([pay("A", "B", 100), pay("D", "C", 1)], 1):
         j.append(payment)
         j.close(session)
-    j.tercet("settle", "prepare", 1, "--out", "rtgs")
-    j.settle(2)
-    j.append(pay("B", "D", 200))
-    j.refused('"B" 1.00 CNY beyond its cap', "settle", "prepare", 3, "--out", "rtgs")
+        j.tercet("settle", "prepare", session)
+    j.refused("--anyway=earlier-unsettled", "settle", "final", 2, "--reference", "R1")
+    j.tercet("settle", "final", 1, "--reference", "R1")
+    j.refused("--anyway=reference-used", "settle", "final", 2, "--reference", "r1")
+    j.tercet("account", "freeze", "D")
+    j.refused("--anyway=debtor-frozen", "settle", "final", 2, "--reference", "R2")
+    j.tercet("settle", "final", 2, "--reference", "R2", *anyway("debtor-frozen"))
+    assert not j.balances()
+
+
+def funding(node: Any, dir: Path) -> None:
+    """Fees, their refund and a deposit are ordinary. A payout or a cover from an account without money is not."""
+    j = Journal(node, dir, "funded", named("A", "B"), cap=1000)
+    j.declare("fees")
+    j.declare("deposits", "transit")
+    j.declare("fund", "internal", "--currency", "CNY", "--floor=-90.00")
+    for session, entry in enumerate([pay("A", "fees", 5), pay("fees", "A", 2), {**pay("deposits", "B", 50), "kind": "ADJUSTMENT"}], 1):
+        j.append(entry)
+        j.close(session)
+        j.settle(session)
+    j.append(pay("A", "B", 300))
+    j.close(4)
+    j.tercet("settle", "prepare", 4)
+    cover = ("settle", "cover", 4, "--defaulter", "A", "--from", "fund")
+    assert "--paid" in j.tercet(*cover, code=2)[1]
+    j.refused("--anyway=unfunded", *cover, "--paid", 0)
+    j.tercet("settle", "final", 4, "--reference", "R4")
+    j.append(pay("fund", "B", 8000))
+    j.close(5)
+    j.refused('80.00 CNY from "fund"', "settle", "prepare", 5, "--out", "rtgs5")
+    j.settle(5, *anyway("unfunded"))
+
+
+def a_value_date_passes(node: Any, dir: Path) -> None:
+    """Instructions that the central bank could not execute are issued again, twice. Each bank is paid once."""
+    j = Journal(node, dir, "stale", named("A", "B", "C", "D"))
+    j.declare("fund", "internal", "--participant", "INSURER", "--currency", "CNY", "--floor=-9.00")
+    j.append(pay("A", "B", 900), pay("D", "C", 100))
+
+    def cut(day: int) -> None:
+        j.tercet("day", "cut", "--closing", f"2026-01-0{day}", "--next", f"2026-01-0{day + 1}")
+
+    def reissue(what: str, day: int, out: str) -> tuple[object, ...]:
+        return "settle", "reissue", 1, "--unexecuted", what, "--value-date", f"2026-01-0{day}", "--reason", "the RTGS was down", "--out", out
+
+    def transfers(folder: str) -> dict[str, tuple[str, str]]:
+        files = (content for name, content in j.files(folder).items() if name.endswith(".xml"))
+        messages = [XmlParser().from_bytes(content, Instructions).ficdt_trf for content in files]
+        return {
+            one.pmt_id.uetr: (it.grp_hdr.msg_id, str(one.intr_bk_sttlm_dt or it.grp_hdr.intr_bk_sttlm_dt))
+            for it in messages
+            for one in it.cdt_trf_tx_inf
+        }
+
+    cut(5)
+    cut(6)
+    j.refused("--anyway=value-date", "settle", "prepare", 1, "--out", "rtgs")
+    assert "is past" in j.append({"kind": "SETTLEMENT", "settlement": {"session": 1, "currency": "CNY", "stage": "PREPARED"}}, code=3)
+    j.tercet("settle", "prepare", 1, "--out", "rtgs", "--value-date", "2026-01-07")
+    j.refused("may still execute", *reissue("pay-in,pay-out", 8, "again"))
+    cut(7)
+    j.refused("settle reissue", "settle", "prepare", 1, "--out", "again", "--value-date", "2026-01-08")
+    (first,), (second,) = (j.rows(*reissue("pay-in,pay-out", 8, out)) for out in ("again", "copy"))
+    assert (first["replayed"], second["replayed"], j.head()) == (False, True, first["seq"]) and j.files("again") == j.files("copy")
+    old, new = transfers("rtgs"), transfers("again")
+    assert j.instructed("again") == j.instructed("rtgs") and old.keys() == new.keys()
+    assert all(new[uetr][0] != old[uetr][0] and new[uetr][1] == "2026-01-08" for uetr in old), new
+
+    # A fails to pay, and the day ends before the cover and the payout to B are executed.
+    j.tercet("settle", "cover", 1, "--defaulter", "A", "--paid", 0, "--from", "fund", "--out", "cover")
+    of_a, to_b = (next(one["uetr"] for one in first["transfers"] if one[side] == bank) for side, bank in (("debtor", "A"), ("creditor", "B")))
+    assert f"{new[of_a][0]}," in j.files("cover")["stale-1-CNY-cover-1-cancel.csv"].decode()
+    cut(8)
+    j.refused("a cover has cancelled", *reissue(of_a, 9, "last"))
+    j.tercet(*reissue(f"cover-1,{to_b}", 9, "last"))
+    assert j.instructed("last") == {"INSURER": -900, "B": 900}
+    j.refused("a later one has replaced it", *reissue("pay-in,pay-out", 8, "copy"))
+    final = ("settle", "final", 1, "--reference", "R", "--expect", "rtgs", "--expect", "again", "--expect", "cover")
+    j.refused("there is no instruction", *final)
+    assert j.rows(*final, "--expect", "last")[0]["value_date"] == "2026-01-09"
+    j.refused("SETTLED_ALREADY", *reissue("pay-out", 9, "late"))
 
 
 def many_and_odd(node: Any, dir: Path) -> None:
@@ -91,6 +165,7 @@ def many_and_odd(node: Any, dir: Path) -> None:
     odd = ["=1+1", "<b>&", "../x", "..", "bank", "BANK", "工商银行"]
     banks = named(*(f"B{number:03}" for number in range(500)), *odd) | {"two-" + "x" * 60: "TWO", "two-b": "TWO"}
     j, accounts = Journal(node, dir, "many", banks), list(banks)
+    j.declare("outside")
     j.append(*(pay(debtor, creditor, 1 + at * at) for at, (debtor, creditor) in enumerate(pairwise(accounts))))
     j.append(*[pay("B001", "B002", 2**63 - 1)] * 3, pay("two-b", "outside", 5), {**pay("two-b", "B001", 9), "kind": "HOLD"})
     owed = j.balances()
@@ -111,6 +186,7 @@ def amendments_and_fates(node: Any, dir: Path) -> None:
     """A new currency is paid, settled by itself, and verified. An ended hold tells its fate."""
     j = Journal(node, dir, "amended", named("A", "B"))
     j.tercet("journal", "amend", "--add-currency", "USD")
+    j.unlimited("USD")
     j.refused("CURRENCY_CONFLICT", "journal", "amend", "--add-currency", "USD:3")
     holds = [{**pay("A", "B", 5, key=key, expiresOn=DAY), "kind": "HOLD"} for key in ("posted", "voided", "expired")]
     j.append(pay("A", "B", 1), pay("B", "A", 2, "USD"), *holds)
@@ -130,9 +206,9 @@ def amendments_and_fates(node: Any, dir: Path) -> None:
 
 def delivered_and_prepared(node: Any, dir: Path) -> Journal:
     j = Journal(node, dir, "interbank", named("AAAACNBJ", "BBBBCNSH"))
-    for payment in (pay("BBBBCNSH", "AAAACNBJ", 250_00), pay("AAAACNBJ", "BBBBCNSH", 1250_00)):
+    for payment, flags in ((pay("BBBBCNSH", "AAAACNBJ", 250_00), ["--begin"]), (pay("AAAACNBJ", "BBBBCNSH", 1250_00), [])):
         j.append(payment)
-        j.tercet("deliver", "--out", "outbox")
+        j.tercet("deliver", "--out", "outbox", *flags)
     j.close(1)
     j.tercet("settle", "prepare", 1, "--out", "sent")
     return j
@@ -157,11 +233,12 @@ def takeover(cluster: Any, dir: Path) -> None:
     remote.kill()
     j.tercet("settle", "final", 1, "--reference", "R1")
     j.tercet("journal", "amend", "--add-currency", "USD")
+    j.unlimited("USD")
     j.append(pay("A", "B", 60), pay("B", "A", 1250, "USD"))
     j.close(2)
     assert "--anyway" in j.tercet("settle", "prepare", 2, "--out", "rtgs2", "--timeout", 2, code=(3, 4))[1]
     assert not j.files("rtgs2")
-    j.settle(2, "--anyway")
+    j.settle(2, *anyway("no-remote-site"))
     j.append(pay("B", "A", 1, key="iso:0123:2"))
     j.node = lose_the_city(cluster)
     continue_clearing(intact, remote)
@@ -169,11 +246,21 @@ def takeover(cluster: Any, dir: Path) -> None:
     (j.dir / "position.json").write_text(j.tercet("certificate", "show", "--json", own=False)[0])
     lines, said = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", own=False)
     own = [line for line in map(json.loads, lines.splitlines()) if line["salvage"]["journal"] == j.name]
-    assert [line["entry"]["kind"] for line in own] == ["AMENDMENT", "PAYMENT", "PAYMENT", "SESSION", "PAYMENT"], own
+    assert [line["entry"]["kind"] for line in own] == [
+        "AMENDMENT",
+        "ACCOUNT",
+        "ACCOUNT",
+        "PAYMENT",
+        "PAYMENT",
+        "SESSION",
+        "NOTE",
+        "NOTE",
+        "PAYMENT",
+    ], own
     assert "tercet settle final 1 --journal lost --currency CNY --reference R1 --expect DIR" in said, said
     assert "session 2 before closing it" in said and "settle prepare 1" not in said and "12.50 USD" in said, said
     j.tercet("settle", "final", 1, "--reference", "R1", "--expect", "rtgs1")
-    assert "1 import_again" in j.tercet("append", "--file", "-", stdin=lines)[1]
+    assert "1 import_again" in j.tercet("append", "--file", "-", stdin=lines, code=6)[1]
     sent = j.instructed("rtgs2")
     pay_in = j.dir / "rtgs2/lost-2-CNY-pay-in.pacs009.xml"
     kept = pay_in.read_bytes()
@@ -186,9 +273,9 @@ def takeover(cluster: Any, dir: Path) -> None:
 
 
 @pytest.mark.patient
-@pytest.mark.covers("settle prepare", "settle final", "hold post", "hold void")
+@pytest.mark.covers("settle prepare", "settle final", "settle reissue", "hold post", "hold void")
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
-        for story in (second_day, what_needs_anyway, payouts_add_up, many_and_odd, amendments_and_fates):
+        for story in (second_day, what_needs_anyway, doubtful_finals, funding, a_value_date_passes, many_and_odd, amendments_and_fates):
             story(cluster["a1"], dir)
         takeover(cluster, dir)

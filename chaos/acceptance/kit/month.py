@@ -200,9 +200,9 @@ class Banks:
         self.resent.update(one.id for one in chosen)
         return [replace(one, message=message) for one in chosen]
 
-    def returns(self, message: str, without: set[str]) -> list[Transfer]:
+    def returns(self, message: str) -> list[Transfer]:
         """Whole, partial, excessive and repeated returns, of recent payments and of any. Some are for the late session."""
-        booked, late = [id for id in self.replay.booked_on if id not in without], self.replay.late
+        booked, late = list(self.replay.booked_on), self.replay.late
         chosen = [self.dice.choice(booked[-self.dice.choice([PAYMENTS, len(booked)]) :]) for _ in range(PAYMENTS // 10) if booked]
         returns = []
         for paid in (self.sent[id] for id in chosen + chosen[:2]):
@@ -224,16 +224,17 @@ class Banks:
 
         return message("pacs.004.001.09", "PmtRtr", returns, [transaction(one) for one in returns])
 
-    def fill(self, inbox: Path, with_resent: bool = True) -> list[Transfer]:
+    def fill(self, inbox: Path) -> list[Transfer]:
         """Writes a session's files. Returns their transactions in the order in which they are booked."""
         first, last = self.name("M"), self.name("M")
-        returns, again = self.returns(self.name("M"), set() if with_resent else self.resent), self.again(last) if with_resent else []
+        returns, again = self.returns(self.name("M")), self.again(last)
         one, two, three = ([self.payment(message) for _ in range(PAYMENTS // 3)] for message in (first, "", last))
         inbox.mkdir()
         if returns:
             (inbox / "0.xml").write_text(self.pacs004(returns))
         (inbox / "1.xml").write_text(pacs008(one))
         (inbox / "2.csv").write_text(table(two))
+        (inbox / "2.csv.done").touch()
         (inbox / "3.xml").write_text(pacs008(again + three))
         return one + two + again + three + returns
 
@@ -351,9 +352,7 @@ class Month:
         self.seen: Counter[str] = Counter()
 
     def open(self) -> None:
-        rules = ["--declared-accounts", "--sessions", "--roll-late"]
-        self.tercet.text("journal", "create", JOURNAL, "--currency", "CNY", "--business-date", DATES[0], *rules, journal=False)
-        self.tercet.text("journal", "amend", "--session-caps")
+        self.tercet.text("journal", "create", JOURNAL, "--currency", "CNY", "--business-date", DATES[0], "--roll-late", journal=False)
         self.tercet.text("account", "declare", HOUSE, "--role", "settlement", "--participant", HOUSE)
         for bank, cap in self.replay.caps.items():
             limit = ["--currency", "CNY", f"--floor=-{decimal(cap)}"]
@@ -362,7 +361,7 @@ class Month:
     def book(self, inbox: Path, transfers: list[Transfer]) -> None:
         due = [(one.returns or one.id, self.replay.answer(one)) for one in transfers]
         code = EXIT_IN_PART * any(answer.startswith("RJCT") for _, answer in due)
-        rows = self.tercet.rows("import", inbox, "--answers", self.dir / "answers", code=code)
+        rows = self.tercet.rows("import", inbox, "--any-sender", "--answers", self.dir / "answers", code=code)
         expect([(row["end_to_end_id"][1:], f"{row['status']} {row['reason']}".strip()) for row in rows], due, inbox.name)
 
     def adjust(self, late: Session) -> None:
@@ -377,26 +376,20 @@ class Month:
         receipts = self.tercet.rows("append", "--file", file, "--record-refusals", code=EXIT_IN_PART * any(due))
         expect(["refused" in receipt for receipt in receipts], due, f"the adjustments of {late.date}")
 
-    def seal(self, day: str, *flags: str) -> None:
-        for sealed in self.tercet.rows("day", "seal", day, "--close-late", *flags):
+    def seal(self, day: str) -> None:
+        """Ends the date's late session, and settles all that is closed first."""
+        if self.replay.late:
+            self.tercet.text("session", "close", self.replay.late.number)
+            self.replay.late = None
+        self.settle(leave=0)
+        for sealed in self.tercet.rows("day", "seal", day):
             assert not sealed["different"] and self.hashes.setdefault(sealed["date"], sealed["day_hash"]) == sealed["day_hash"], sealed
-        self.replay.late = None
 
-    def in_debt(self, session: Session) -> set[str]:
-        """The banks that were to pay in on an earlier date than this session's, in a session that is not settled."""
-        overdue = [other for other in self.replay.unsettled if other.number in self.prepared and other.date < session.date]
-        return {bank for other in overdue for bank, net in other.nets.items() if net < 0}
-
-    def prepare(self, session: Session) -> None:
+    def prepare(self, session: Session, *flags: str) -> None:
         rows = self.tercet.rows("positions", "--session", session.number)
         expect({row["participant"]: int(row["position"]) for row in rows if row["position"] != "0"}, session.positions(), session.number)
         folder = self.dir / f"rtgs-{session.number}"
-        command = ["settle", "prepare", session.number, "--out", folder]
-        pays_a_debtor = session.number not in self.prepared and any(session.nets[bank] > 0 for bank in self.in_debt(session))
-        if pays_a_debtor:
-            self.tercet.text(*command, "--dry-run", code=EXIT_REFUSED)
-            self.seen["payout to a debtor"] += 1
-        self.tercet.text(*command, *["--anyway"] * (pays_a_debtor or not self.tercet.is_whole))
+        self.tercet.text("settle", "prepare", session.number, "--out", folder, "--value-date", self.replay.open.date, *flags)
         paid = []
         for root in (ElementTree.parse(file) for file in folder.glob("*.xml")):
             transfers = root.findall(".//{*}CdtTrfTxInf")
@@ -419,14 +412,17 @@ class Month:
         expect({bank: net for bank, net in told.items() if net}, session.positions(), folder.name)
 
     def settle(self, leave: int) -> None:
-        """Settles closed sessions in any order. One of those that are left may be prepared."""
+        """Settles closed sessions in any order, but one at a time: the last may stay prepared, and is the first next time."""
         waiting = self.replay.closed()
         self.dice.shuffle(waiting)
-        for at, session in enumerate(waiting):
-            if session.number not in self.prepared and (at >= leave or self.dice.random() < 0.3):
+        waiting.sort(key=lambda session: session.number not in self.prepared)
+        count = max(len(waiting) - leave, sum(session.number in self.prepared for session in waiting))
+        for session in waiting[:count]:
+            if session.number not in self.prepared:
                 self.prepare(session)
-            if at >= leave:
-                self.finalise(session)
+            self.finalise(session)
+        if waiting[count:] and self.dice.random() < 0.3:
+            self.prepare(waiting[count])
 
     def session(self, day: int, round: int) -> None:
         inbox = self.dir / f"inbox-{self.replay.open.number}"
@@ -444,51 +440,31 @@ class Month:
         else:
             self.tercet.text("day", "cut", "--closing", DATES[day], "--next", DATES[day + 1])
             self.replay.cut(DATES[day + 1])
-        # The takeover needs a session to settle.
-        self.settle(leave=self.dice.randint(day == TAKEOVER_DAY, 3))
-        if not self.tercet.is_whole:
-            self.fail_back()
+        self.settle(leave=self.dice.randint(0, 3))
 
     def lose_the_city(self, late: Session) -> None:
-        """The remote site misses a FINAL, a seal and an import. They are brought back as docs/clearing/settlement.md says."""
-        tercet, remote, session = self.tercet, self.cluster["c1"], self.replay.closed()[0]
-        tercet.text("session", "close", late.number)
-        self.replay.late = None
-        self.prepare(session)
-        # This PREPARED is new, so the remote site has everything up to here.
-        self.prepare(late)
-        tercet.is_whole = False
-        remote.kill()
-        self.finalise(session)
-        self.seal(late.date, "--anyway")
-        inbox = self.dir / "inbox-lost"
-        transfers = self.banks.fill(inbox, with_resent=False)
-        self.book(inbox, transfers)
-        self.cluster.kill(*CITY)
-        remote.start().wait_status()
-        take_over(remote)
-
-        listed = next(row for row in tercet.rows("session", "list") if row["number"] == session.number)
-        assert [one["stage"] for one in listed["settlements"]] == ["PREPARED"], listed
-        assert tercet.rows("day", "show", late.date)[0]["seal"] is None
-        certificate, salvaged = self.dir / "position.json", self.dir / "salvaged.ndjson"
-        certificate.write_text(tercet.text("certificate", "show", "--json", journal=False))
-        salvaged.write_text(tercet.text("salvage", *(self.cluster[name].dir for name in CITY), "--certificate", certificate, journal=False))
-        final = f"settle final {session.number} --journal {JOURNAL} --currency CNY --reference RTGS-{session.number} --expect"
-        assert f"tercet {final} DIR" in tercet.stderr and f"tercet day seal {late.date} --journal {JOURNAL}" in tercet.stderr, tercet.stderr
-        tercet.text(*final.split(), self.dir / f"rtgs-{session.number}", journal=False)
+        """The city is lost right after a seal and an import. The remote site has both, so the same files book nothing."""
         self.seal(late.date)
-        tercet.text("append", "--file", salvaged)
-        # Salvage restores no refusal, so another import judges those transactions anew.
-        for one in transfers:
-            if self.replay.answers[one].startswith("RJCT"):
-                del self.replay.answers[one]
+        inbox = self.dir / "inbox-last"
+        transfers = self.banks.fill(inbox)
         self.book(inbox, transfers)
+        before = self.tercet.rows("balance")
+        self.take_over()
+        expect(self.tercet.rows("balance"), before, "the balances after the takeover")
+        assert self.tercet.rows("day", "show", late.date)[0]["seal"]
+        self.fail_back()
+
+    def take_over(self) -> None:
+        self.tercet.is_whole = False
+        self.cluster.kill(*CITY)
+        take_over(self.cluster["c1"])
 
     def fail_back(self) -> None:
+        """Brings the city back, and ends the recovery."""
         for node in (self.cluster[name] for name in CITY):
             self.tercet.text("rejoin", "--data-dir", node.dir, journal=False)
             node.start("--join")
+        self.tercet.text("salvage", *self.cluster.dir.glob("*.epoch-*"), "--book", journal=False)
         # It is refused while a node does not answer, as happens on a busy machine.
         wait_for("the city votes again", lambda: self.cluster["c1"].command("failback")[0], patience=180, pause=0.5)
         self.cluster.whole()
@@ -502,7 +478,6 @@ class Month:
             self.tercet.kill_between_commands()
             self.session(*divmod(turn, ROUNDS))
         self.seal(DATES[-2])
-        self.settle(leave=0)
         self.tercet.due = [""] * len(self.tercet.due)
         self.tercet.kill_between_commands()
 
