@@ -143,7 +143,7 @@ impl<'a> Import<'a> {
         let (progress, mut needs) = (host.begin(Work::Reading(self.bytes())), Needs::default());
         for file in &self.files {
             let parts = rules.read(file);
-            let usable = parts.iter().filter(|part| part.kind.moves_money() && part.doubts.is_empty());
+            let usable = parts.iter().filter(|part| part.kind.moves_money());
             usable.flat_map(Part::transactions).for_each(|it| needs.add(&it));
             progress(file.bytes);
         }
