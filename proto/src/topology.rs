@@ -30,11 +30,11 @@ use crate::text::spelling::explain_toml;
 pub use address::{is_loopback, is_unspecified, port_of, reachable_from};
 pub use agreed::{Agreed, AgreedNode};
 pub use compare::{Difference, RULES, Rule, Verdict, differences, may_follow};
-pub use durability::{DegradedBudget, Durability, GeoRegime};
+pub use durability::{DegradedBudget, Durability, GeoRegime, how_to_go_on_without, lone_voter_cost};
 pub use leadership::GroupSettings;
 pub use revise::{Membership, Revision, may_revise, revise};
 pub use survival::{Loss, LossKind};
-pub use template::TEMPLATES;
+pub use template::{RECOMMENDED_TEMPLATE, TEMPLATES};
 pub use timing::Timing;
 #[doc(hidden)]
 pub use validate::MAX_GROUPS;
@@ -366,10 +366,10 @@ impl Topology {
         toml::to_string(self).map_err(|error| TopologyError::invalid("topology", error.to_string()))
     }
 
-    /// The default topology with 2 + 2 + 1 voters: zones `a` and `b` in site `east`, zone `c` in site `west`, all on 127.0.0.1.
+    /// The smallest topology of two sites, for tests, with 2 + 2 + 1 voters: zones `a` and `b` in site `east`, zone `c` in site `west`, all on 127.0.0.1.
     ///
     /// Node `id` (1 to 5) has peer port `base_port + 100 + id`, client port `base_port + 200 + id` and metrics port
-    /// `base_port + 300 + id`; 7000 gives the repository's `topology.toml`. Refused if a port would exceed 65535.
+    /// `base_port + 300 + id`. Refused if a port would exceed 65535.
     pub fn default_on(base_port: u16) -> Result<Self, TopologyError> {
         Self::of_voters([2, 2, 1], base_port)
     }
@@ -424,6 +424,17 @@ impl Topology {
             )
         };
         addresses.filter(|(.., address)| is_unspecified(address)).map(warning).collect()
+    }
+
+    /// What each site with a single voter costs.
+    pub fn lone_voter_costs(&self) -> Vec<String> {
+        let is_adaptive = self.durability.geo_regime == GeoRegime::Adaptive;
+        let cost = |site: &Site| {
+            let mut voters = self.voters().filter(|node| self.site_of(node.id) == Some(site.name.as_str()));
+            let only = voters.next().filter(|_| voters.next().is_none())?;
+            Some(lone_voter_cost(&only.name, &site.name, is_adaptive))
+        };
+        self.sites.iter().filter_map(cost).collect()
     }
 
     /// The answer of `Admin.GetTopology`, without the levels, which come from the cluster's registry.

@@ -19,4 +19,4 @@ scrape_configs:
       key_file: /etc/prometheus/tercet/key.pem
     static_configs:
       # The `metrics` addresses of the topology, spelled as they are there: the nodes' certificates name them.
-      - targets: ["a1:7301", "a2:7301", "b1:7301", "b2:7301", "c1:7301"]
+      - targets: ["a1:7301", "a2:7301", "b1:7301", "b2:7301", "c1:7301", "c2:7301"]

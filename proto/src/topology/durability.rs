@@ -68,6 +68,23 @@ impl Default for DegradedBudget {
     }
 }
 
+/// The command by which an operator goes on while a site is away, with its risk. Refusals and alarms all say this.
+pub fn how_to_go_on_without(site: &str) -> String {
+    format!(
+        "to go on without site {site}, and accept that new payments are lost if the city is lost, too, an operator runs \
+         `tercet policy set --geo adaptive --site-lost {site}`"
+    )
+}
+
+/// What it costs that a site has a single voter.
+pub fn lone_voter_cost(node: &str, site: &str, is_adaptive: bool) -> String {
+    let fate = if is_adaptive { "are acknowledged without that site" } else { "are refused" };
+    format!(
+        "{node} is the only voter of site {site}: while it is away, even for a restart, payments of class geo {fate}; \
+         a second voter there prevents that"
+    )
+}
+
 impl Topology {
     /// Checks `[durability]` alone.
     pub fn validate_durability(&self) -> Result<(), TopologyError> {

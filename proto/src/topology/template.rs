@@ -13,6 +13,9 @@ use super::{
 pub const TEMPLATES: [(&str, [usize; 3]); 4] =
     [("2-2-1", [2, 2, 1]), ("3-3-1", [3, 3, 1]), ("2-2-2", [2, 2, 2]), ("3-3-2", [3, 3, 2])];
 
+/// The template of the repository's `topology.toml` and of `tercet dev`: class `geo` needs no single node.
+pub const RECOMMENDED_TEMPLATE: &str = "2-2-2";
+
 /// Offset of the peer ports. The client and metrics ports are 100 and 200 above.
 const PEER_OFFSET: u16 = 100;
 

@@ -19,8 +19,14 @@ fn error_with(from: &str, to: &str) -> String {
 }
 
 #[test]
-fn the_repositorys_topology_is_the_default_on_7000() {
-    assert_eq!(Topology::parse(REPOSITORY).unwrap(), default());
+fn the_repositorys_topology_is_the_recommended_one_on_7000() {
+    assert_eq!(Topology::parse(REPOSITORY).unwrap(), Topology::template(RECOMMENDED_TEMPLATE, 7000).unwrap());
+}
+
+#[test]
+fn only_a_single_remote_voter_has_a_cost() {
+    assert_eq!(default().lone_voter_costs(), [lone_voter_cost("c1", "west", false)]);
+    assert!(Topology::parse(REPOSITORY).unwrap().lone_voter_costs().is_empty());
 }
 
 #[test]
@@ -89,7 +95,11 @@ fn malformed_topologies_are_refused_with_the_field() {
         ("name = \"a2\"", "name = \"a1\"", &["nodes[1].name", "\"a1\" is also nodes[0].name"]),
         ("name = \"a2\"", "name = \"a 2\"", &["nodes[1].name"]),
         ("zone = \"b\"", "zone = \"x\"", &["nodes[2].zone", "\"b1\" is in unknown zone \"x\""]),
-        ("zone = \"c\"", "zone = \"b\"", &["zones[2]", "\"c\" has no node"]),
+        (
+            "[[nodes]]",
+            "[[zones]]\nname = \"d\"\nsite = \"west\"\nleader_preference = 4\n[[nodes]]",
+            &["zones[3]", "\"d\" has no node"],
+        ),
         ("127.0.0.1:7102", "127.0.0.1:7101", &["nodes[1].peer", "also nodes[0].peer"]),
         ("127.0.0.1:7202", "127.0.0.1:7101", &["nodes[1].client", "also nodes[0].peer"]),
         ("127.0.0.1:7301", "127.0.0.1:7101", &["nodes[0].metrics", "also nodes[0].peer"]),

@@ -51,11 +51,11 @@ pub(crate) struct CheckArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tercet topology template 2-2-1
+  tercet topology template 2-2-2
   tercet topology template 3-3-2 > topology.toml && tercet topology check topology.toml
 
-2-2-1, 3-3-1, 2-2-2 or 3-3-2: voters in zones a and b of site east and zone c of site west. Addresses, round-trip times and
-names are to be replaced by your own.")]
+2-2-1, 3-3-1, 2-2-2 or 3-3-2: voters in zones a and b of site east and zone c of site west. Take 2-2-2: with one remote voter,
+each of its restarts stops payments. Addresses, round-trip times and names are to be replaced by your own.")]
 pub(crate) struct TemplateArgs {
     /// Voters per zone
     #[arg(value_name = "NAME", value_parser = TEMPLATES.map(|(name, _)| name))]
@@ -98,12 +98,16 @@ pub(crate) async fn topology(command: TopologyCommand) -> Result<(), Failure> {
                 return print(&to_json(&topology).to_string());
             }
             let warnings: String =
-                topology.warnings().iter().map(|warning| format!("\nwarning: {warning}")).collect();
+                warnings(&topology).iter().map(|warning| format!("\nwarning: {warning}")).collect();
             print(&format!("{topology}\n\n{}{warnings}", outlook_table(&topology, |_| true)))
         }
         TopologyCommand::Template(args) => print(&template(&args)?),
         TopologyCommand::Apply(args) => apply(args).await,
     }
+}
+
+fn warnings(topology: &Topology) -> Vec<String> {
+    [topology.warnings(), topology.lone_voter_costs()].concat()
 }
 
 async fn apply(args: ApplyArgs) -> Result<(), Failure> {
@@ -208,7 +212,7 @@ fn to_json(topology: &Topology) -> Value {
         "geo": class_json(&none.geo),
         "geo_regime": topology.durability.geo_regime.as_str(),
         "losses": losses,
-        "warnings": topology.warnings(),
+        "warnings": warnings(topology),
         "timing": {
             "heartbeat_ms": timing.heartbeat_ms,
             "election_min_ms": timing.election_min_ms,

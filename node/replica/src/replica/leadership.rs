@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn leadership_stays_out_of_a_slow_voters_zone_if_it_can_stay_in_the_site() {
         // The nodes 1 and 2 are in zone a, 3 and 4 in b, and 5 is remote.
-        let topology = Topology::parse(include_str!("../../../../topology.toml")).unwrap();
+        let topology = Topology::default_on(7_000).unwrap();
         let cases: [(&str, [u32; 5], u64, &[u64], _); 7] = [
             ("nobody is slow", [1, 1, 2, 2, 3], 3, &[], Some(1)),
             ("a1 is slow", [1, 1, 2, 2, 3], 3, &[1], None),
