@@ -1,5 +1,7 @@
 //! A node tells no caller to type a flag or a command: the caller may be a program. A refusal names its
 //! [`Cause`](tercet_proto::refusal::Cause), and `node/cli/src/common/advice.rs` has the command.
+//!
+//! The one exception is `how_to_go_on_without`, which a refusal for an absent site quotes: all payments have stopped then.
 
 use std::fs;
 use std::path::Path;

@@ -2,14 +2,12 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
-use tercet_health::{Class, Service};
 use tercet_proto::v1;
 
 use crate::common::approvals::{ApprovalArgs, call, in_each_group};
 use crate::common::connect::EndpointArgs;
-use crate::common::exit::Failure;
-use crate::common::output::{print, warn};
-use crate::common::views;
+use crate::common::exit::{Exit, Failure};
+use crate::common::output::print;
 
 /// `tercet policy VERB`.
 #[derive(Debug, Subcommand)]
@@ -37,12 +35,15 @@ pub(crate) struct ShowArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  tercet policy set --geo adaptive --site-lost west
   tercet policy set --geo adaptive --degrade-after-ms 5000 --budget-seconds 7200
   tercet policy set --geo required
 
-What is left out stays as it is. Before work at the remote site let class geo go on without it for a while; afterwards require it again. A policy
-is in force when the remote site has it: after a takeover there it is known what was allowed. Where that site is gone for good, name it with
---site-lost.")]
+What is left out stays as it is. While the remote site is away, the first example lets payments go on: they are lost if the city is lost
+before that site is back. Run it again when its budget is spent. `tercet health` exits with 1 until --geo required revokes it.
+
+Without --site-lost a policy is in force when the remote site has it, so that a takeover there knows what was allowed. The exit code is 6
+while it waits for that.")]
 pub(crate) struct SetArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -60,7 +61,7 @@ pub(crate) struct SetArgs {
     /// For so many seconds at most
     #[arg(long, value_name = "SECONDS")]
     budget_seconds: Option<u64>,
-    /// The remote site is gone for good and cannot be told
+    /// This site is away and cannot be told: the policy is in force at once
     #[arg(long, value_name = "SITE")]
     site_lost: Option<String>,
     /// Prints one JSON object a group
@@ -83,20 +84,12 @@ pub(crate) async fn policy(command: PolicyCommand) -> Result<(), Failure> {
         PolicyCommand::Show(args) => (args.endpoint.connect()?, args.json),
         PolicyCommand::Set(args) => (args.endpoint.connect()?, args.json),
     };
-    let v1::TopologyInfo { groups, nodes, .. } = client.topology().await?;
+    let v1::TopologyInfo { groups, .. } = client.topology().await?;
     let mut shown = Vec::new();
     for group in 0..groups {
         shown.push(client.policy(group).await?);
     }
     if let PolicyCommand::Set(args) = &command {
-        if matches!(args.geo, Some(Regime::Required)) {
-            let (safety, _) = views::confirmed(&client, &nodes).await;
-            if safety.groups.iter().any(|group| group.service(Class::Geo) == Service::AsCity) {
-                warn(
-                    "class geo goes without the remote site now: under this policy it is refused until that is back",
-                );
-            }
-        }
         let request = |now: v1::GroupPolicy| v1::SetPolicyRequest {
             group: now.group,
             policy: Some(args.over(now.next.or(now.in_force).unwrap_or_default())),
@@ -115,7 +108,12 @@ pub(crate) async fn policy(command: PolicyCommand) -> Result<(), Failure> {
         }
     }
     let line = |one: &v1::GroupPolicy| if json { in_json(one).to_string() } else { describe(one) };
-    shown.iter().try_for_each(|one| print(&line(one)))
+    shown.iter().try_for_each(|one| print(&line(one)))?;
+    if matches!(command, PolicyCommand::Set(_)) && shown.iter().any(|one| one.next.is_some()) {
+        let why = "the policy is not in force until the remote site has it; if that site is away, --site-lost SITE puts it in force now";
+        return Err(Failure::new(Exit::InPart, why));
+    }
+    Ok(())
 }
 
 impl SetArgs {

@@ -47,6 +47,16 @@ pub struct Budget {
 }
 
 impl Budget {
+    /// The budget that leaves all of this one after `spent`.
+    #[must_use]
+    pub fn beyond(&self, spent: &Cost) -> Self {
+        let raised = |(currency, most): (&[u8; 3], &u128)| {
+            (*currency, most.saturating_add(spent.amounts.get(currency).copied().unwrap_or(0)))
+        };
+        let amounts = self.amounts.iter().map(raised).collect();
+        Self { entries: self.entries.saturating_add(spent.entries), seconds: self.seconds, amounts }
+    }
+
     /// Describes the limit that `spent` or `elapsed_seconds` exceeds. None if the budget is sufficient.
     #[must_use]
     pub fn exceeded_by(&self, spent: &Cost, elapsed_seconds: u64) -> Option<String> {
@@ -75,11 +85,30 @@ pub struct Policy {
     pub budget: Budget,
 }
 
+/// Marks a policy as one of an emergency: a limit that no request can state or reach, for ISO 4217's "no currency". Nodes of every level
+/// store and compare it like any other limit.
+const EMERGENCY_MARK: ([u8; 3], u128) = (*b"XXX", u128::MAX);
+
 impl Policy {
+    /// The same policy, marked as set while the remote site was away.
+    #[must_use]
+    pub fn for_emergency(mut self) -> Self {
+        self.budget.amounts.extend([EMERGENCY_MARK]);
+        self
+    }
+
+    /// Whether it was set while the remote site was away.
+    #[must_use]
+    pub fn is_for_emergency(&self) -> bool {
+        self.budget.amounts.get(&EMERGENCY_MARK.0) == Some(&EMERGENCY_MARK.1)
+    }
+
     /// The policy as the RPCs show it.
     #[must_use]
     pub fn to_proto(&self) -> tercet_proto::v1::GeoPolicy {
-        let amounts = self.budget.amounts.iter().map(|(currency, most)| {
+        let limits =
+            self.budget.amounts.iter().filter(|(currency, most)| (**currency, **most) != EMERGENCY_MARK);
+        let amounts = limits.map(|(currency, most)| {
             (String::from_utf8_lossy(currency).into_owned(), u64::try_from(*most).unwrap_or(u64::MAX))
         });
         tercet_proto::v1::GeoPolicy {

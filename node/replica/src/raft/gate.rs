@@ -331,6 +331,12 @@ impl Gate {
         self.read(|gate| gate.reachable(class, self.now()))
     }
 
+    /// A site that class `geo` needs, and of which no voter is in contact with this leader.
+    #[must_use]
+    pub fn absent_site(&self) -> Option<String> {
+        self.read(|gate| gate.absent_site(self.now()).map(str::to_owned))
+    }
+
     /// Whether a site that class `geo` needs has no voter.
     #[must_use]
     pub fn lacks_a_site(&self) -> bool {

@@ -433,7 +433,7 @@ impl Group {
         }
         self.ensure_undisputed()?;
         self.params.room.ensure(&self.params.log)?;
-        self.ensure_reachable(self.class_of(command))
+        self.ensure_reachable(self.class_of(command)).map_err(|refusal| self.with_way_on(refusal))
     }
 
     /// The position of a journal's entry in the log. None if there is no such entry.

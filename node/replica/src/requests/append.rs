@@ -272,7 +272,7 @@ async fn explain_refusal(group: &Arc<Group>, request: &v1::AppendRequest, refusa
     if let Some(what) = refusal.metadata.get("budget") {
         group.refused_for_budget(what);
     }
-    unless_known(group, request, refusal).await
+    unless_known(group, request, group.with_way_on(refusal)).await
 }
 
 /// Refused requests take turns of their own: there may be thousands of them, and they must not delay those that can be carried out.

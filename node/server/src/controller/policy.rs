@@ -1,6 +1,7 @@
 //! Shows and changes what class `geo` does without the remote site (`ledger/policies.rs` has the rule).
 //!
-//! Invariant: only policies that a topology file could contain are proposed.
+//! Invariant: only policies that a topology file could contain are proposed. One that is set for an absent site is marked, and only
+//! `required` removes the mark.
 
 use std::time::Duration;
 
@@ -64,13 +65,18 @@ pub async fn set(
     group: &Group,
     request: &v1::SetPolicyRequest,
 ) -> Result<v1::GroupPolicy, Refusal> {
-    let policy = checked(&node.topology, &request.policy.clone().unwrap_or_default())?;
-    let at_once = !request.site_lost.is_empty();
+    let asked = checked(&node.topology, &request.policy.clone().unwrap_or_default())?;
+    let (at_once, former) = (!request.site_lost.is_empty(), group.gate().policy());
+    let is_emergency = asked.adaptive && (at_once || former.is_for_emergency());
+    let policy = if is_emergency { asked.for_emergency() } else { asked };
     if at_once {
         group.confirm_contacts().await;
         ensure_lost(node, group, &request.site_lost)?;
     }
     group.carry_out(&Command::SetPolicy { policy: policy.clone(), at_once }).await?;
+    if at_once && policy.adaptive {
+        group.renew_budget(policy.budget != Policy::clone(&former).for_emergency().budget).await?;
+    }
     let waits = group.state().ledger().policies().next().map(|Ruling { index, .. }| *index);
     if let Some(index) = waits
         && group.wait_placed(Class::Geo, index, REMOTE_PATIENCE).await.is_ok()

@@ -160,6 +160,18 @@ impl<T> Gate<T> {
         }
     }
 
+    /// A site that class `geo` needs, and of which no voter is in contact with this leader.
+    #[must_use]
+    pub fn absent_site(&self, now: Moment) -> Option<&str> {
+        let contacts = &self.leading.as_ref().filter(|_| !self.is_alone)?.contacts;
+        let may_count =
+            |node| node == self.node_id || contacts.may_count(node, self.contact_lost_after, now.since_start);
+        let is_held =
+            |site: &str| self.voters.iter().any(|voter| voter.site == site && may_count(voter.node_id));
+        let sites = self.voters.iter().map(|voter| &voter.site).chain(&self.unheld_sites);
+        sites.map(String::as_str).find(|site| !is_held(site))
+    }
+
     /// Whether a site that class `geo` needs has no voter.
     #[must_use]
     pub const fn lacks_a_site(&self) -> bool {

@@ -76,7 +76,7 @@ impl Group {
         Class::ALL.map(|class| self.class_status(class)).to_vec()
     }
 
-    fn class_status(&self, class: Class) -> v1::ClassStatus {
+    pub(super) fn class_status(&self, class: Class) -> v1::ClassStatus {
         let placed = self.gate.placed();
         let leads = self.gate.inherited().is_some();
         let watermark = placed.known.of(class);

@@ -5,7 +5,8 @@
 //! then the regime could not change.
 
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
+use tercet_proto::topology::how_to_go_on_without;
 
 use super::Group;
 use crate::ledger::{Ledger, budget_spent, budget_too_small};
@@ -40,6 +41,20 @@ impl Group {
             }
             None => Ok(()),
         }
+    }
+
+    /// Adds to PLACEMENT_UNREACHABLE which site is away and how an operator goes on, if only that site is missing. This is the one refusal that
+    /// names a command: whoever reads a gateway's log then has stopped payments before them.
+    #[must_use]
+    pub fn with_way_on(&self, mut refusal: Refusal) -> Refusal {
+        if refusal.reason != Reason::PlacementUnreachable || refusal.cause().is_some() {
+            return refusal;
+        }
+        let Some(site) = self.gate.absent_site().filter(|_| self.gate.reachable(Class::City).is_ok()) else {
+            return refusal;
+        };
+        refusal.message = format!("{}; {}", refusal.message, how_to_go_on_without(&site));
+        refusal.because(Cause::SiteAway).with("site", site)
     }
 
     /// What a regime record would count from the start if it were proposed now.

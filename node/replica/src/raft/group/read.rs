@@ -212,7 +212,7 @@ impl Group {
             if Instant::now() >= deadline || class == Class::Geo && missing.is_some() && !may_degrade {
                 let why = "what would be shown is not known to be placed as its class demands";
                 let why = missing.map_or(why.to_owned(), |missing| format!("{why}: {missing}"));
-                return Err(Refusal::new(Reason::PlacementUnreachable, "", why));
+                return Err(self.with_way_on(Refusal::new(Reason::PlacementUnreachable, "", why)));
             }
             tokio::time::sleep_until(until).await;
         }

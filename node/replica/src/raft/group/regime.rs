@@ -7,6 +7,7 @@
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tercet_proto::refusal::Refusal;
 use tokio::time::Instant;
 
 use super::Group;
@@ -70,6 +71,35 @@ impl Group {
             }
             is_first
         });
+    }
+
+    /// Lets class `geo` go on under the policy that an operator has just set for an absent site. A regime record keeps the budget with which
+    /// it began, so a changed budget needs a new record. An unchanged one that is spent is granted once more.
+    ///
+    /// # Errors
+    /// NO_LEADER, OUTCOME_UNKNOWN; PLACEMENT_UNREACHABLE if more than a changed budget is spent already.
+    pub async fn renew_budget(&self, is_changed: bool) -> Result<(), Refusal> {
+        let policy = self.gate.policy();
+        let is_short = !self.regime.borrow().short.is_empty();
+        let is_refused = self.class_status(Class::Geo).refused;
+        let (waiting, has_room) = {
+            let ledger = self.state.ledger();
+            let waiting = ledger.regime().waiting();
+            let has_room = match ledger.regime().degraded() {
+                Some(degraded) => !is_changed && degraded.spent.entries < degraded.budget.entries,
+                None => waiting.entries < policy.budget.entries,
+            };
+            (waiting, has_room)
+        };
+        if has_room && !is_short && !is_refused {
+            return Ok(());
+        }
+        let budget = if is_changed { policy.budget.clone() } else { policy.budget.beyond(&waiting) };
+        for degraded in [None, Some(budget)] {
+            let reason = "an operator has granted a new budget".to_owned();
+            self.carry_out(&Command::SetRegime { reason, degraded }).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn lag(&self) -> MutexGuard<'_, Lag> {
