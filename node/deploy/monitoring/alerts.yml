@@ -12,6 +12,17 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} refuses payments of class {{ $labels.class }}."
           runbook_url: docs/monitoring.md#payments-are-refused
+      # It fires beside TercetPaymentsRefused, and names the way on.
+      - alert: TercetRemoteSiteAway
+        expr: max by (job, site) (tercet_site_away and on (job, group) max by (job, group) (tercet_payments_accepted{class="geo"}) == 0)
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Site {{ $labels.site }} is away, so payments are refused. To go on, and accept that new payments are lost if the city is lost, too,
+            run `tercet policy set --geo adaptive --site-lost {{ $labels.site }}`.
+          runbook_url: docs/operations.md#work-without-the-remote-site
       # For what comes and goes, and what hits only some payments. It waits much longer than its window, so one fault does not fire it.
       - alert: TercetAppendsRefused
         expr: sum by (job, reason) (rate(tercet_refusals_total{reason=~"PLACEMENT_UNREACHABLE|DISK_FULL|DISK_STALLED|ACCOUNTS_FULL|HOLDS_FULL"}[2m])) > 0
@@ -185,6 +196,22 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} acknowledges class geo without the remote site."
           runbook_url: docs/operations.md#work-without-the-remote-site
+      - alert: TercetEmergencyPolicy
+        expr: avg by (job, group) (tercet_group{what="emergency_policy"}) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} may do without the remote site. When that is back, run `tercet policy set --geo required`."
+          runbook_url: docs/operations.md#work-without-the-remote-site
+      - alert: TercetJournalsNotConverted
+        expr: min by (job, group) (tercet_group{what="unconverted_journals"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Journals of group {{ $labels.group }} lack rules. Run `tercet level raise`."
+          runbook_url: docs/upgrades.md#convert-the-journals
       - alert: TercetGeoBudgetSpent
         expr: max by (job, group) (tercet_group{what="geo_budget_exhausted"}) > 0
         for: 20s

@@ -110,6 +110,39 @@ tests:
         exp_samples:
           - { labels: '{alertname="TercetPaymentsRefused", class="geo", severity="critical"}', value: 1 }
 
+  - name: an absent site is named with the command that goes on, unless the leader that misses it is deposed
+    interval: 1m
+    input_series:
+      - { series: 'tercet_site_away{job="tercet", node="a1", group="0", site="west"}', values: "1x10" }
+      - { series: 'tercet_payments_accepted{job="tercet", node="a1", group="0", class="geo"}', values: "0x10" }
+      - { series: 'tercet_payments_accepted{job="tercet", node="b1", group="0", class="geo"}', values: "1x5 0x5" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: TercetRemoteSiteAway, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: TercetRemoteSiteAway
+        exp_alerts:
+          - exp_labels: { job: tercet, site: west, severity: critical }
+            exp_annotations:
+              summary: >-
+                Site west is away, so payments are refused. To go on, and accept that new payments are lost if the city is lost, too,
+                run `tercet policy set --geo adaptive --site-lost west`.
+              runbook_url: docs/operations.md#work-without-the-remote-site
+
+  - name: an emergency's policy and a conversion are not forgotten
+    interval: 1m
+    input_series:
+      - { series: 'tercet_group{job="tercet", node="a1", group="0", what="emergency_policy"}', values: "1x70" }
+      - { series: 'tercet_group{job="tercet", node="a1", group="0", what="unconverted_journals"}', values: "2x70" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{alertname="TercetEmergencyPolicy", severity="warning"}', value: 1 }
+          - { labels: '{alertname="TercetJournalsNotConverted", severity="warning"}', value: 1 }
+
   - name: refusals by the cluster's fault count when they go on
     interval: 1m
     input_series:

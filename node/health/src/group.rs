@@ -222,6 +222,21 @@ impl Group {
         self.service_without(class, &BTreeSet::new())
     }
 
+    /// A site of which no voter takes entries, if that is all that stops class geo.
+    #[must_use]
+    pub fn site_away<'v>(&self, views: &'v [NodeView]) -> Option<&'v str> {
+        let is_stopped = matches!(self.geo, Service::Unreachable | Service::BudgetSpent);
+        let serves = |view: &NodeView| {
+            self.member(view.info.id)
+                .is_some_and(|member| member.votes && member.state < State::TakesNoEntries)
+        };
+        let is_away = |site: &&str| !views.iter().any(|view| view.info.site == *site && serves(view));
+        // A site whose nodes have all left may be retired, so those with members go first.
+        let members = views.iter().filter(|view| self.member(view.info.id).is_some());
+        let mut sites = members.chain(views).map(|view| view.info.site.as_str());
+        sites.find(is_away).filter(|_| is_stopped && self.city == Service::Accepted)
+    }
+
     /// What would become of them without these nodes.
     #[must_use]
     pub fn service_without(&self, class: Class, lost: &BTreeSet<u64>) -> Service {

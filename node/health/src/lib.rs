@@ -6,12 +6,14 @@
 //! | `group` | what becomes of each class in one group, now or without some nodes |
 //! | `member` | whether a node counts |
 //! | `losses` | the smallest losses that stop a class |
+//! | `concerns` | what is wrong although payments may be accepted |
 //! | `confirm` | asks again until the answer rests on nothing stale; the only part that reads a clock |
 //!
 //! Invariants: [`Safety::of`] is a pure function of the nodes' statuses; a class needs what the
 //! placement gate demands, by the gate's own function; of several groups the worst counts; what the leader hears counts, not what the
 //! observer reaches; a forecast counts only voters that have caught up.
 
+mod concerns;
 mod confirm;
 mod group;
 mod losses;
@@ -24,6 +26,7 @@ pub use tercet_ledger::placement::Class;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
+pub use concerns::{Concern, ConcernKind, concerns};
 pub use confirm::confirm;
 pub use group::{Group, Service, working_leader};
 pub use losses::Losses;
@@ -102,6 +105,12 @@ impl Safety {
     #[must_use]
     pub fn service_without(&self, class: Class, lost: &BTreeSet<u64>) -> Service {
         self.groups.iter().map(|group| group.service_without(class, lost)).max().unwrap_or(Service::Blind)
+    }
+
+    /// A site whose absence is all that stops class geo in some group.
+    #[must_use]
+    pub fn site_away<'v>(&self, views: &'v [NodeView]) -> Option<&'v str> {
+        self.groups.iter().find_map(|group| group.site_away(views))
     }
 
     /// The answer to "are payments safe?".

@@ -42,6 +42,7 @@ pub struct Metrics {
     pub(crate) leader_changes: IntCounter,
     pub(crate) node_info: IntGaugeVec,
     pub(crate) payments_accepted: IntGaugeVec,
+    pub(crate) site_away: IntGaugeVec,
     pub(crate) replica_lag: IntGaugeVec,
     pub(crate) loss_rpo: IntGaugeVec,
     pub(crate) service_expires_in: IntGaugeVec,
@@ -126,6 +127,11 @@ impl Metrics {
                 "payments_accepted",
                 "Whether a group that this node leads accepts payments of a class",
                 &["group", "class"],
+            )?,
+            site_away: gauge(
+                "site_away",
+                "1 while a group that this node leads refuses class geo, because this site is away",
+                &["group", "site"],
             )?,
             replica_lag: gauge(
                 "replica_lag_records",
@@ -220,6 +226,7 @@ impl Metrics {
             gauge.reset();
         }
         self.payments_accepted.reset();
+        self.site_away.reset();
         self.journal.reset();
         self.calendar.reset();
         self.backup_replaced.reset();

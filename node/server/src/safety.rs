@@ -30,7 +30,7 @@ const PROBE_PAUSES: u32 = 6;
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The topology's nodes, of which only this one has a status.
-fn own_views(node: &Node, status: v1::NodeStatus) -> Vec<NodeView> {
+pub(crate) fn own_views(node: &Node, status: v1::NodeStatus) -> Vec<NodeView> {
     let mut status = Some(status);
     let view = |info: v1::NodeInfo| {
         let status = status.take_if(|status| status.node_id == info.id).ok_or_else(String::new);
@@ -54,7 +54,7 @@ async fn all_views(node: &Node) -> Vec<NodeView> {
 }
 
 /// What this node's own status says. Only the groups that it leads have a leader there.
-pub(crate) fn own(node: &Node, status: v1::NodeStatus) -> Safety {
+fn own(node: &Node, status: v1::NodeStatus) -> Safety {
     Safety::of(&own_views(node, status), None)
 }
 

@@ -11,7 +11,7 @@ use axum::{Extension, Router};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
-use tercet_health::Verdict;
+use tercet_health::{Safety, Verdict};
 use tercet_proto::tls::now_s;
 use tercet_proto::v1::{self, DurabilityClass};
 use tokio::task::JoinSet;
@@ -59,7 +59,11 @@ fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
             metrics.service_lifetime.with_label_values(&labels).set(valid.end - valid.start);
         }
     }
-    for group in safety::own(node, told.clone()).groups.iter().filter(|group| group.leader.is_some()) {
+    let views = safety::own_views(node, told.clone());
+    for group in Safety::of(&views, None).groups.iter().filter(|group| group.leader.is_some()) {
+        if let Some(site) = group.site_away(&views) {
+            metrics.site_away.with_label_values(&[group.number.to_string().as_str(), site]).set(1);
+        }
         for class in Class::ALL {
             let is_accepted = group.service(class).verdict() != Verdict::Refused;
             let labels = [group.number.to_string(), class.to_string()];
@@ -112,6 +116,8 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
             set("geo_budget_short", u64::from(!group.regime().borrow().short.is_empty()));
             set("geo_behind_ms", geo.behind_ms);
         }
+        set("emergency_policy", status.has_emergency_policy.into());
+        set("unconverted_journals", status.unconverted_journals);
         set("without_quorum_ms", status.without_quorum_ms);
         set("disputed", u64::from(group.ensure_undisputed().is_err()));
         for replica in &status.replicas {

@@ -11,7 +11,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::common::connect::EndpointArgs;
 use crate::common::drills;
 use crate::common::exit::Failure;
-use crate::common::output::{notice, print, warn};
+use crate::common::output::{notice, notify, print};
+use tercet_clearing::Notice;
 
 /// Any free port on loopback.
 pub const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -88,7 +89,7 @@ pub(crate) async fn console(args: ConsoleArgs) -> Result<(), Failure> {
     let (endpoints, client) = args.endpoint.endpoints_and_options()?;
     let console = start(args.listen, endpoints, client, args.reports.as_deref()).await?;
     if let Some(why) = console.unheard() {
-        warn(&format!("the cluster is not known yet, and is asked again: {why}"));
+        notify(Notice::Retrying, &format!("the cluster is not known yet, and is asked again: {why}"));
     }
     print(console.url())?;
     notice("tercet: the console serves this address until Ctrl-C");

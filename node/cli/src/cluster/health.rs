@@ -1,6 +1,6 @@
 //! `tercet health`: says whether payments are safe, or whether some nodes can be spared.
 //!
-//! Invariants: [`tercet_health`] decides; the exit codes are those of monitoring plugins, and whatever else goes wrong is "unknown"; there is
+//! Invariants: [`tercet_health`] decides; the exit codes are those of monitoring plugins, and the caller's own mistake is "unknown"; there is
 //! an answer on standard output even then; nothing is written to the cluster.
 
 mod report;
@@ -13,13 +13,13 @@ use tercet_health::{Safety, Verdict};
 use tercet_proto::client::Client;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_proto::views::{WeaknessKind, steering, weaknesses};
+use tercet_proto::views::steering;
 
 use self::report::Report;
 use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{print, printable, warn};
+use crate::common::output::print;
 use crate::common::retries::telling_of_retries;
 use crate::common::views::{self, NodeView};
 
@@ -38,15 +38,13 @@ Asks every node, and changes nothing. Name an endpoint in each zone. It waits a 
 
 Exit codes:
   0   safe: every class of payments is accepted, every voter has caught up, and class city survives the loss of any one zone
-  1   degraded: payments are accepted, but a voter is missing, the loss of one zone would stop them, or class geo goes without the remote site
-  2   refused: some class of payments is not accepted
-  3   unknown: no node answers, or the leader does not, or the command line is wrong
+  1   degraded: payments are accepted, but a voter is missing or warns, the loss of one zone would stop them, class geo goes without the
+      remote site, an emergency's policy is not revoked, the level is not raised, a journal is not converted, or records or encryption
+      are lost; NOT SALVAGED: acknowledged payments may be missing after a takeover or restore
+  2   refused: some class of payments is not accepted; NO ANSWER: no node answers, or the leader does not
+  3   unknown: the command line is wrong, or the caller lacks the right
 
-Dead links, slow nodes and lost records are listed, too. They change the code only if they change one of these answers.
-While acknowledged payments may be missing after a takeover or restore, it says NOT SALVAGED instead of SAFE. The code is then 1 if
-the cluster has a production journal, and otherwise stays 0.
-
-Give monitors --strict. Then an unsalvaged history is 1, and a cluster or leader that does not answer is 2.
+Dead links, slow nodes and what a single remote voter costs are listed, too. They change the code only if they change one of these answers.
 
 With --without the code is 0 if every class that is accepted now would stay accepted by voters that have caught up. It is 2 if not, and if
 nothing is accepted now. An evacuated zone counts as named, too.")]
@@ -56,9 +54,6 @@ pub(crate) struct HealthArgs {
     /// Says whether these nodes, zones or sites can be spared now; separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     without: Vec<String>,
-    /// Exits with 2 if the cluster does not answer, and with 1 while a history is not salvaged
-    #[arg(long)]
-    strict: bool,
     /// The form of the answer
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Output::Text)]
     output: Output,
@@ -89,7 +84,6 @@ const fn exit_of(verdict: Verdict) -> Option<Exit> {
 /// Payments are not safe. The failure has a message only if the answer could not be printed.
 pub(crate) async fn health(args: HealthArgs) -> Result<(), Failure> {
     let report = ask(&args).await.unwrap_or_else(|failure| Report::unknown(failure.message));
-    let report = report.strict(args.strict);
     let is_json = args.json || args.output == Output::Json;
     print(&if is_json { report.to_value().to_string() } else { report.describe() })
         .map_err(|failure| Failure::new(UNKNOWN, failure.message))?;
@@ -119,22 +113,11 @@ async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
         nodes.extend(added);
         (safety, views) = views::confirmed(&client, &nodes).await;
     }
-    warn_of_damage(&views);
     let without = (!args.without.is_empty()).then(|| named(&nodes, &args.without)).transpose()?;
     // An evacuated zone may be stopped at any moment.
     let evacuated =
         checks::evacuated(&views).map(|zone| checks::nodes_of(&safety, &zone)).unwrap_or_default();
-    Ok(Report::new(safety, views, without.map(|named| &named | &evacuated)))
-}
-
-/// New payments do not depend on old records, so damage there changes no verdict.
-fn warn_of_damage(views: &[NodeView]) {
-    for damaged in weaknesses(views).iter().filter(|found| found.kind == WeaknessKind::LostRecords) {
-        warn(&format!(
-            "{} has damaged or lost records in its archive: see `tercet status`",
-            printable(&damaged.node)
-        ));
-    }
+    Ok(Report::new(safety, views, topology.level, without.map(|named| &named | &evacuated)))
 }
 
 /// The leader of group 0, if a group has a member that the views lack.

@@ -7,9 +7,11 @@ mod placement;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_health::{ConcernKind, Safety, concerns};
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::roles::GroupRole;
+use tercet_proto::topology::how_to_go_on_without;
 use tercet_proto::v1;
 use tercet_proto::views::{backup, group_of, state, steering, warnings};
 
@@ -62,7 +64,7 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), Failure> {
     let line = |name: &String| {
         format!(
             "\nwarning: journal {name} has the unique references of level 4, under which a return of a held payment, or a transfer that is \
-twice in one request, can be paid twice; run `tercet journal amend --journal {name} --unique-references`"
+twice in one request, can be paid twice; `tercet level raise` converts it"
         )
     };
     let journals = match outdated {
@@ -118,13 +120,21 @@ pub fn describe(views: &[NodeView]) -> String {
         let of = if journal.is_empty() { String::new() } else { format!("journal {journal}: ") };
         text.push_str(&format!("\nalarm: {}", printable(&(of + message))));
     }
-    for line in unsalvaged_lines(views) {
+    for line in alarms(views).into_iter().chain(unsalvaged_lines(views)) {
         text.push_str(&format!("\nalarm: {}", printable(&line)));
     }
     for warning in warnings(views) {
         text.push_str(&format!("\nwarning: {}", printable(&warning)));
     }
     text
+}
+
+/// What stops or endangers the payments of all journals.
+fn alarms(views: &[NodeView]) -> Vec<String> {
+    let away = Safety::of(views, None).site_away(views);
+    let away = away.map(|site| format!("payments of class geo are refused; {}", how_to_go_on_without(site)));
+    let others = concerns(views, 0).into_iter().filter(|concern| concern.kind != ConcernKind::NodeWarns);
+    away.into_iter().chain(others.map(|concern| concern.message)).collect()
 }
 
 fn status_table(views: &[NodeView], groups: &[u32]) -> String {
@@ -218,7 +228,7 @@ fn to_value(views: &[NodeView]) -> Result<Value, Failure> {
     });
     Ok(json!({
         "backup": backup, "groups": leaders, "nodes": nodes, "warnings": warnings(views),
-        "unsalvaged": unsalvaged_json(views),
+        "unsalvaged": unsalvaged_json(views), "alarms": alarms(views),
     }))
 }
 

@@ -5,10 +5,13 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use tercet_health::{Class, Finding, Losses, Safety, Service, Trouble, Verdict, unsalvaged};
+use tercet_health::{
+    Class, Concern, ConcernKind, Finding, Losses, Safety, Service, Trouble, Verdict, concerns, unsalvaged,
+};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
-use tercet_proto::views::{Weakness, weaknesses};
+use tercet_proto::topology::{GeoRegime, how_to_go_on_without, lone_voter_cost};
+use tercet_proto::views::{Weakness, WeaknessKind, leader_of, weaknesses};
 
 use super::exit_of;
 use crate::common::exit::{Exit, Failure};
@@ -25,16 +28,32 @@ pub(super) struct Report {
     error: Option<String>,
     /// Whether that error lies with the caller's arguments or rights, and says nothing about the cluster.
     is_caller_error: bool,
-    is_strict: bool,
+    concerns: Vec<Concern>,
 }
 
 impl Report {
-    pub(super) const fn new(safety: Safety, views: Vec<NodeView>, without: Option<BTreeSet<u64>>) -> Self {
-        Self { safety, views, without, error: None, is_caller_error: false, is_strict: false }
+    pub(super) fn new(
+        safety: Safety,
+        views: Vec<NodeView>,
+        level: u32,
+        without: Option<BTreeSet<u64>>,
+    ) -> Self {
+        Self {
+            concerns: concerns(&views, level),
+            safety,
+            views,
+            without,
+            error: None,
+            is_caller_error: false,
+        }
     }
 
     pub(super) fn unknown(why: String) -> Self {
-        Self { error: Some(why), is_caller_error: true, ..Self::new(Safety::of(&[], None), Vec::new(), None) }
+        Self {
+            error: Some(why),
+            is_caller_error: true,
+            ..Self::new(Safety::of(&[], None), Vec::new(), 0, None)
+        }
     }
 
     /// The report when no node has told the topology.
@@ -44,31 +63,30 @@ impl Report {
         Self { is_caller_error, ..Self::unknown(Failure::from(error).message) }
     }
 
-    pub(super) fn strict(self, is_strict: bool) -> Self {
-        Self { is_strict, ..self }
-    }
-
     /// Whether the answer must mention that payments may be missing. `--without` asks only about new payments.
     fn awaits_salvage(&self) -> bool {
         self.without.is_none() && !unsalvaged(&self.views).is_empty()
     }
 
-    /// The verdict whose exit code applies.
+    /// Whether something is wrong on which the acceptance of payments does not depend.
+    fn is_troubled(&self) -> bool {
+        let is_loss =
+            |found: &Weakness| matches!(found.kind, WeaknessKind::LostRecords | WeaknessKind::EncryptionLost);
+        self.awaits_salvage() || !self.concerns.is_empty() || weaknesses(&self.views).iter().any(is_loss)
+    }
+
+    /// The verdict whose exit code applies. A cluster that does not answer takes no payments either.
     pub(super) fn severity(&self) -> Verdict {
-        let concerns_production = unsalvaged(&self.views).iter().any(|history| history.concerns_production);
         match self.verdict() {
-            Verdict::Safe if (self.is_strict || concerns_production) && self.awaits_salvage() => {
-                Verdict::Degraded
-            }
-            Verdict::Unknown if self.is_strict && !self.is_caller_error => Verdict::Refused,
+            Verdict::Unknown if !self.is_caller_error => Verdict::Refused,
             verdict => verdict,
         }
     }
 
     fn headline(&self) -> String {
         match self.verdict() {
-            Verdict::Safe if self.awaits_salvage() => "NOT SALVAGED".into(),
-            Verdict::Unknown if self.severity() == Verdict::Refused => "NO ANSWER".into(),
+            _ if self.safety.verdict() == Verdict::Safe && self.awaits_salvage() => "NOT SALVAGED".into(),
+            Verdict::Unknown if !self.is_caller_error => "NO ANSWER".into(),
             verdict => word(verdict).to_uppercase(),
         }
     }
@@ -76,11 +94,42 @@ impl Report {
     /// The answer to the question that was asked.
     fn verdict(&self) -> Verdict {
         match self.without.as_ref().map(|lost| self.safety.spares(lost)) {
+            None if self.is_troubled() => self.safety.verdict().max(Verdict::Degraded),
             None => self.safety.verdict(),
             Some(Some(true)) => Verdict::Safe,
             Some(Some(false)) => Verdict::Refused,
             Some(None) => Verdict::Unknown,
         }
+    }
+
+    /// The voters of a site in the first group.
+    fn voters_of(&self, site: &str) -> Vec<&str> {
+        let votes =
+            |id| self.safety.groups.first().and_then(|group| group.member(id)).is_some_and(|one| one.votes);
+        let voters = self.views.iter().filter(|view| view.info.site == site && votes(view.info.id));
+        voters.map(|view| view.info.name.as_str()).collect()
+    }
+
+    /// What the number of voters in each site costs: a single one stops class geo, and a site that is left alone may need all of its own.
+    fn costs(&self) -> Vec<String> {
+        let Some((_, leader)) = leader_of(&self.views, 0).filter(|(_, leader)| !leader.alone) else {
+            return Vec::new();
+        };
+        let is_adaptive = leader.geo_regime == GeoRegime::Adaptive.as_str();
+        let vital = self.safety.smallest_losses(Class::City).nodes;
+        let is_vital = |name: &&str| vital.iter().any(|lost| *lost == [*name]);
+        let sites: BTreeSet<&str> = self.views.iter().map(|view| view.info.site.as_str()).collect();
+        let cost = |site| {
+            match self.voters_of(site).as_slice() {
+            [] => None,
+            [only] => Some(lone_voter_cost(only, site, is_adaptive)),
+            all => (all.len() == vital.len() && all.iter().all(is_vital)).then(|| {
+                let (count, names) = (all.len(), all.join(", "));
+                format!("all {count} nodes of site {site} are needed: the loss of any one of {names} stops all payments")
+            }),
+        }
+        };
+        sites.into_iter().filter_map(cost).collect()
     }
 
     fn names(&self, ids: &BTreeSet<u64>) -> Vec<&str> {
@@ -111,6 +160,14 @@ impl Report {
                 said.push("acknowledged payments may be missing until salvage is done".into());
             }
             said.extend(weaknesses(&self.views).iter().map(describe_weakness));
+            said.extend(self.safety.site_away(&self.views).map(how_to_go_on_without));
+            let (of_nodes, others): (Vec<_>, Vec<_>) =
+                self.concerns.iter().partition(|concern| concern.kind == ConcernKind::NodeWarns);
+            said.extend(others.into_iter().map(|concern| concern.message.clone()));
+            // Nodes warn of every outage, too. The first line names a warning only if nothing else explains the verdict.
+            if said.len() == 1 && self.safety.verdict() == Verdict::Safe {
+                said.extend(of_nodes.first().map(|concern| concern.message.clone()));
+            }
             return said.join("; ");
         };
         let answer = match self.verdict() {
@@ -123,7 +180,7 @@ impl Report {
     }
 
     /// The verdict, then a line for each class, for each group that is worse off than another, for each node in trouble, and for
-    /// each weakness.
+    /// each weakness, warning and cost.
     pub(super) fn describe(&self) -> String {
         let mut lines = vec![format!("{}: {}", self.headline(), self.summary())];
         for class in Class::ALL.into_iter().filter(|_| self.error.is_none()) {
@@ -144,6 +201,9 @@ impl Report {
             weaknesses(&self.views).iter().map(|weakness| format!("node {}", describe_weakness(weakness))),
         );
         lines.extend(unsalvaged_lines(&self.views));
+        let of_nodes = self.concerns.iter().filter(|concern| concern.kind == ConcernKind::NodeWarns);
+        lines.extend(of_nodes.map(|concern| format!("node {}", concern.message)));
+        lines.extend(self.costs());
         lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
     }
 
@@ -185,6 +245,8 @@ impl Report {
         let warnings = weaknesses(&self.views).into_iter().map(|weakness| {
             json!({ "node": weakness.node, "kind": weakness.kind.as_str(), "message": describe_weakness(&weakness) })
         });
+        let concerns =
+            self.concerns.iter().map(|it| json!({ "kind": it.kind.as_str(), "message": it.message }));
         let without = self.without.as_ref().map(|lost| {
             let classes = by_class(|class| safety.service_without(class, lost));
             json!({ "nodes": self.names(lost), "spared": safety.spares(lost), "classes": classes })
@@ -193,7 +255,8 @@ impl Report {
             "verdict": word(self.verdict()), "exit_code": exit_of(self.severity()).map_or(0, Exit::code),
             "summary": self.summary(), "classes": classes, "groups": groups.collect::<Vec<_>>(),
             "findings": findings.collect::<Vec<_>>(), "warnings": warnings.collect::<Vec<_>>(), "without": without,
-            "unsalvaged": unsalvaged_json(&self.views),
+            "unsalvaged": unsalvaged_json(&self.views), "concerns": concerns.collect::<Vec<_>>(), "costs": self.costs(),
+            "site_away": safety.site_away(&self.views),
         })
     }
 }
