@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tercet_proto::client::{Client, ClientOptions};
-use tercet_proto::topology::{DiskSetting, Topology};
+use tercet_proto::topology::{DiskSetting, RECOMMENDED_TEMPLATE, Topology, TopologyError};
 use tercet_storage::disk::uring_available;
 
 use self::cluster::DevCluster;
@@ -43,12 +43,12 @@ const NEXT_STEPS: &str = "\
 Run the same command without --once to keep the cluster running; it then prints commands to try.
 Add --console to see the cluster in a browser.
 To send a payment from your own program, follow docs/tutorials/first-payment.md.
-For real money, use `tercet journal create NAME --production`: see docs/clearing/production.md.";
+For real money, see docs/clearing/production.md.";
 
 /// Explains the table of losses.
 const UNBOUNDED: &str = "\
-An RPO of 0 means that no acknowledged entry is lost. \"unbounded\" means that the latest ones can be: class city does
-not wait for another site, and class geo does. `tercet status` shows how many entries are at risk at the moment.";
+An RPO of 0 means that no acknowledged entry is lost. Journals have class geo, which waits for the remote site.
+\"unbounded\" means that the latest entries can be lost: that is the risk of a journal that is made with --class city.";
 
 /// Arguments of `tercet dev`.
 #[derive(Debug, Args)]
@@ -60,7 +60,7 @@ Examples:
   tercet dev --once --data-dir /tmp/tercet-dev
   tercet dev --base-port 8000 --link-delay west=15ms
 
-Starts five nodes in three zones, appends 6,471 real payment orders to the journal `interbank`, shows a receipt, the
+Starts six nodes in three zones, appends 6,471 real payment orders to the journal `interbank`, shows a receipt, the
 balances, their settlement, the next day and the status, verifies the journal on all replicas, and serves until
 Ctrl-C. To a cluster that `tercet migrate` has written it appends nothing.")]
 pub(crate) struct DevArgs {
@@ -104,7 +104,7 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
     let mut stop = StopSignals::new()?;
     let (mut topology, port_hint) = match &args.topology {
         Some(file) => (Topology::load(file)?, "stop it, or change the address in the topology file"),
-        None => (Topology::default_on(args.base_port)?, "stop it, or use other ports with --base-port"),
+        None => (default_topology(&args)?, "stop it, or use other ports with --base-port"),
     };
     // This cluster is there to be tried out.
     topology.drills.allow = true;
@@ -153,6 +153,13 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
         section("Next steps", NEXT_STEPS).await?;
     }
     result
+}
+
+/// Six nodes, unless the folder holds a cluster with one remote node.
+fn default_topology(args: &DevArgs) -> Result<Topology, TopologyError> {
+    let has = |node| args.data_dir.join(node).is_dir();
+    let template = if has("c1") && !has("c2") { "2-2-1" } else { RECOMMENDED_TEMPLATE };
+    Topology::template(template, args.base_port)
 }
 
 /// Prints a part of the output under its heading.

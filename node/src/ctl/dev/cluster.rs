@@ -15,7 +15,7 @@ use super::pki::Pki;
 use crate::server::{Server, ServerConfig, ServerError, StartOptions};
 use tercet_cli::exit::Failure;
 
-/// The running servers: one for each node of the topology, five by default.
+/// The running servers: one for each node of the topology, six by default.
 pub(crate) struct DevCluster {
     servers: Vec<Server>,
     scheme: &'static str,

@@ -2,6 +2,8 @@
 //!
 //! Invariants: everything that is added to the orders leaves the banks' balances as they were; doing it again adds nothing.
 
+use std::collections::HashSet;
+
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
@@ -22,6 +24,8 @@ use tercet_cli::sample::{BUSINESS_DATE, CURRENCY, CURRENCY_DIGITS, JOURNAL, SEND
 const ASIDE: &str = "demo-";
 /// What a bank may owe at most: 1,000,000.00.
 const DEBIT_CAP: i64 = 100_000_000;
+/// What the sending bank may owe at most, which covers all orders of a day: 25,000,000.00.
+const SENDER_CAP: i64 = 2_500_000_000;
 /// The business date after the sample's.
 pub(super) const NEXT_DATE: &str = "1999-01-05";
 /// The amounts of the payment that is reversed, and of the one that is refused: 1,000.00 and 5,000,000.00.
@@ -62,28 +66,32 @@ async fn append(client: &Client, entries: Vec<v1::Entry>) -> Result<Vec<v1::Rece
     Ok(client.append(request).await?.receipts)
 }
 
-/// Declares the accounts of the sending bank and of all others, which have a debit cap.
+/// Declares the accounts of the sending bank and of all others with their debit caps, unless their keys are `known`.
 ///
 /// # Errors
 /// The cluster's refusal, or why it does not answer.
 pub(super) async fn declare<'b>(
     client: &Client,
     banks: impl Iterator<Item = &'b String>,
+    known: &HashSet<String>,
 ) -> Result<(), Failure> {
-    let cap = Limit { currency: CURRENCY.to_owned(), floor: Some(-DEBIT_CAP), ceiling: None };
-    let capped = banks.map(|bank| (bank.as_str(), vec![cap.clone()]));
-    let declared = capped.chain([(SENDER, Vec::new())]).map(|(bank, limits)| {
+    let capped = banks.map(|bank| (bank.as_str(), DEBIT_CAP)).chain([(SENDER, SENDER_CAP)]);
+    let declared = capped.map(|(bank, cap)| {
         let rule = AccountRule {
             account: bank.to_owned(),
             participant: bank.to_owned(),
             role: Role::Position.into(),
-            limits,
+            limits: vec![Limit { currency: CURRENCY.to_owned(), floor: Some(-cap), ceiling: None }],
             ..AccountRule::default()
         };
         let body = Some(Body::Account(Box::new(rule)));
         v1::Entry { body, ..entry(&format!("account-{bank}"), Kind::Account) }
     });
-    append(client, declared.collect()).await.map(drop)
+    let missing: Vec<v1::Entry> = declared.filter(|entry| !known.contains(&entry.key)).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    append(client, missing).await.map(drop)
 }
 
 /// Ends the day, and describes it.

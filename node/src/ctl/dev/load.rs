@@ -9,7 +9,7 @@ use futures::StreamExt;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
-use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, LateRule};
+use tercet_proto::v1::{Consistency, DaysRule};
 
 use super::day;
 use tercet_cli::balance::minor_units;
@@ -41,8 +41,8 @@ pub(crate) struct Loaded {
 /// The cluster's refusal, or why it does not answer.
 pub(crate) async fn load(client: &Client, orders: &[Order]) -> Result<Loaded, Failure> {
     client.create_journal(create_request()).await?;
-    day::declare(client, sample::totals(orders).keys()).await?;
     let known_keys = keys(client).await?;
+    day::declare(client, sample::totals(orders).keys(), &known_keys).await?;
     let missing: Vec<&Order> = orders.iter().filter(|order| !known_keys.contains(&order.order_id)).collect();
     let bar = progress_bar(u64::try_from(missing.len()).unwrap_or(0), "orders");
     bar.set_message(JOURNAL);
@@ -77,14 +77,8 @@ fn create_request() -> v1::CreateJournalRequest {
     v1::CreateJournalRequest {
         name: JOURNAL.to_owned(),
         currencies: vec![v1::Currency { code: CURRENCY.to_owned(), digits: Some(CURRENCY_DIGITS) }],
-        default_class: DurabilityClass::City.into(),
         business_date: BUSINESS_DATE.to_owned(),
-        accounts: AccountsRule::Declared.into(),
-        late: LateRule::Roll.into(),
-        days: DaysRule::Sessions.into(),
-        plain_names: false,
-        production: false,
-        salvaged: false,
+        ..Default::default()
     }
 }
 
@@ -285,7 +279,7 @@ mod tests {
                 inherited: false,
                 alone: false,
                 zones: vec!["a".to_owned(), "b".to_owned()],
-                durability_class: DurabilityClass::City.into(),
+                durability_class: v1::DurabilityClass::City.into(),
                 degraded: false,
             }),
             ..Default::default()
