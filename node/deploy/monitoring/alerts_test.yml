@@ -117,9 +117,9 @@ tests:
       - { series: 'tercet_payments_accepted{job="tercet", node="a1", group="0", class="geo"}', values: "0x10" }
       - { series: 'tercet_payments_accepted{job="tercet", node="b1", group="0", class="geo"}', values: "1x5 0x5" }
     alert_rule_test:
-      - { eval_time: 5m, alertname: TercetRemoteSiteAway, exp_alerts: [] }
+      - { eval_time: 5m, alertname: "TercetRemoteSiteAway", exp_alerts: [] }
       - eval_time: 7m
-        alertname: TercetRemoteSiteAway
+        alertname: "TercetRemoteSiteAway"
         exp_alerts:
           - exp_labels: { job: tercet, site: west, severity: critical }
             exp_annotations:
