@@ -45,7 +45,7 @@ def check_keys(machines, said):
     for machine in machines:
         for file in machine.sh("find /etc/tercet /etc/prometheus /root -name key.pem -o -name '*.key'").split():
             found[max(machine.sh(f"cat {file}").splitlines(), key=len)] = machine.name
-    assert len(found) >= 12, found.values()
+    assert len(found) >= 13, found.values()
     for machine in machines:
         foreign = "\n".join(key for key, owner in found.items() if owner != machine.name)
         assert not machine.sh(f"grep -rlF '{foreign}' /etc /root /tmp /run/log /var/cache/tercet || true"), machine.name
@@ -88,9 +88,9 @@ def renew(ops, nodes, keys):
     call = "renew.yml -e tercet_renew_days=100 -e tercet_valid_days=200"
     kill_after(ops, call, "Make a key", "a1")
     said = play_twice(ops, call + " -vvv")
-    assert len(serials() - before) == 5 and pids(nodes) == running
+    assert len(serials() - before) == 6 and pids(nodes) == running
     # Those of the nodes, the backup, Prometheus and the operator.
-    assert len(check_keys([ops, *nodes.values()], said) - keys) == 8
+    assert len(check_keys([ops, *nodes.values()], said) - keys) == 9
     tercet(ops, "certs check --days 150")
     ops.sh("systemctl start tercet-backup-verify")
 
@@ -159,7 +159,7 @@ def replace(dir, ops, nodes, call):
 
 
 def exchange_zone(dir, ops, nodes):
-    nodes["d1"] = Server(dir, "d1", 6)
+    nodes["d1"] = Server(dir, "d1", 7)
     introduce(ops, [ops, *nodes.values()])
     file = ops.home / "topology.toml"
     first = file.read_text()
@@ -170,19 +170,20 @@ def exchange_zone(dir, ops, nodes):
     (added,) = re.findall(r"^```toml\n(.*?)^```$", (ROOT / "docs/operations.md").read_text(), re.DOTALL | re.MULTILINE)
     far = re.search(r'"a-c" = ([\d.]+)', first)[1]
     file.write_text(first.replace("rtt_ms = {", f'rtt_ms = {{ "a-d" = {far}, "b-d" = {far}, "c-d" = {far},') + "\n" + added)
-    old = {name: pid for name, pid in pids(nodes).items() if name != "d1"}
-    play(ops, f"deploy.yml {SOON}", refusal="its site's only voter")
-    assert old.items() <= pids(nodes).items(), "a run that cannot finish restarts nothing"
-    kill_after(ops, f"deploy.yml {PAUSE_GEO}", "Restart the node", "b2")
-    play(ops, f"deploy.yml {PAUSE_GEO}")
+    kill_after(ops, "deploy.yml", "Restart the node", "b2")
+    play(ops, "deploy.yml")
     ops.sh(". ./env\n" + blocks_of("Add or remove a node", "operations")[0].replace("c2", "d1"))
     check_targets(ops, nodes)
 
-    tercet(ops, "member remove c1 --ask remove-c1 --reason closed; tercet approval sign remove-c1 --certs certs/ops.2")
-    tercet(ops, "member remove c1 --approved remove-c1 --sig remove-c1.ops.2.sig")
-    nodes.pop("c1").sh("systemctl disable --now tercet@c1")
-    tables = [table for table in file.read_text().split("\n\n") if not re.search(r'^name = "(west|c|c1)"', table, re.MULTILINE)]
+    for name in ("c1", "c2"):
+        tercet(ops, f"member remove {name} --ask remove-{name} --reason closed; tercet approval sign remove-{name} --certs certs/ops.2")
+        tercet(ops, f"member remove {name} --approved remove-{name} --sig remove-{name}.ops.2.sig")
+        nodes.pop(name).sh(f"systemctl disable --now tercet@{name}")
+    tables = [table for table in file.read_text().split("\n\n") if not re.search(r'^name = "(west|c|c1|c2)"', table, re.MULTILINE)]
     file.write_text(re.sub(r' "c-d" = [\d.]+,|, "[ab]-c" = [\d.]+', "", "\n\n".join(tables)).replace("learner", "voter"))
+    running = pids(nodes)
+    play(ops, f"deploy.yml {SOON}", refusal="its site's only voter")
+    assert pids(nodes) == running, "a run that cannot finish restarts nothing"
     play_twice(ops, f"deploy.yml {PAUSE_GEO}")
     assert voters(ops) == set(nodes)
     check_targets(ops, nodes)
@@ -228,7 +229,7 @@ def trial(dir):
     fail_back(ops, nodes)
     replace(dir, ops, nodes, refuse(ops, nodes))
     exchange_zone(dir, ops, nodes)
-    assert tercet(ops, "verify --journal acceptance --certs certs/audit.1").count("ok: 1 entr") == 5
+    assert tercet(ops, "verify --journal acceptance --certs certs/audit.1").count("ok: 4 entr") == 5
     restore(ops, nodes)
     return "five commands, a renewal, a failback, two replacements, another zone and a restore"
 

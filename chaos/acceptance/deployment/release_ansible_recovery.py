@@ -1,6 +1,6 @@
 """With TLS and approvals, at most 15 commands lead from a dead city to a finished recovery. Each is one that Tercet has printed.
 
-The city's nodes are encrypted, and have acknowledged payments that neither c1 nor the backup holds. In a second disaster one machine
+The city's nodes are encrypted, and have acknowledged payments that neither the remote site nor the backup holds. In a second disaster one machine
 stays dead at first, and comes back later.
 
 Invariant: after each recovery, the journal has every acknowledged payment exactly once.
@@ -10,8 +10,8 @@ import json
 import re
 
 import pytest
-from kit import wait_for
-from kit.installation import package, payment_line
+from kit import is_setup, wait_for
+from kit.installation import declare_accounts, package, payment_line
 from kit.machines import blocks_of, isolate
 from kit.playbooks import PEOPLE, changed, pids, play, set_up, tercet, voters, wait_until_safe
 
@@ -26,7 +26,7 @@ zone_b:
 """
 JOURNAL = """
 for who in human/clearing.1 svc/gateway-1; do tercet certs client --ca safe/ca --out certs/${who#*/} $who; done
-. ./env; tercet journal create interbank --class city --currency CNY --business-date 2026-01-05 --certs certs/clearing.1
+. ./env; tercet journal create interbank --no-sessions --class city --currency CNY --business-date 2026-01-05 --certs certs/clearing.1
 """
 
 
@@ -61,7 +61,7 @@ def install(ops, nodes):
         nodes[name].sh("head -c 32 /dev/urandom | base64 > /etc/city.key")
     ops.sh(f"mount safe; echo '{KEYS}' >> hosts.yml")
     play(ops, "deploy.yml")
-    ops.sh(blocks_of("Install a cluster")[1] + PEOPLE + JOURNAL + "umount safe")
+    ops.sh(blocks_of("Install a cluster")[1] + PEOPLE + JOURNAL + declare_accounts("interbank") + "umount safe")
 
 
 def pay(ops, prefix):
@@ -73,7 +73,7 @@ def pay(ops, prefix):
 
 def booked(ops):
     lines = map(json.loads, tercet(ops, "read --journal interbank --certs certs/audit.1 --endpoint c1:7201").splitlines())
-    return sorted(line["entry"]["key"] for line in lines if not line.get("refused"))
+    return sorted(line["entry"]["key"] for line in lines if not line.get("refused") and not is_setup(line["entry"]["key"]))
 
 
 def statuses(ops):
@@ -84,10 +84,11 @@ def lose_city(ops, nodes, name):
     """Returns the keys that the city has acknowledged before it lost its link, and after."""
     wait_for("the city leads", lambda: any(own["groups"][0]["role"] == "leader" for own in statuses(ops) if own["node"] in CITY), pause=1)
     safe = pay(ops, f"{name}-safe")
-    wait_for("c1 has them", lambda: safe[-1] in tercet(ops, "read --journal interbank --local --certs certs/audit.1 --endpoint c1:7201"), pause=1)
+    wait_for("the remote site has them", lambda: safe[-1] in tercet(ops, "read --journal interbank --class geo --certs certs/audit.1"), pause=1)
     ops.sh("systemctl stop tercet-backup")
     for node in CITY:
-        nodes[node].sh(f"ip route add blackhole {nodes['c1'].address}")
+        for remote in ("c1", "c2"):
+            nodes[node].sh(f"ip route add blackhole {nodes[remote].address}")
     lost = pay(ops, f"{name}-lost")
     for node in CITY:
         nodes[node].switch_off()
@@ -139,7 +140,7 @@ def second_disaster(ops, nodes):
     assert "salvage --key-file FILE --book" in people.type(STATUS, 6), "the copies of the first disaster are encrypted"
     said = people.ask_and_act(code=2)
     playbook = people.typed[-1]
-    assert "NOT REACHED: b2" in said and len(voters(ops)) == 3, said[-3000:]
+    assert "NOT REACHED: b2" in said and "b2" not in voters(ops), said[-3000:]
     people.type(re.findall(r"tercet salvage .*", said)[-1], 6)
     assert booked(ops) == sorted(before + safe + lost), "salvage does not wait for the dead machine"
 

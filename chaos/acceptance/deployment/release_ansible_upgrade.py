@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from kit.installation import ENV, boot, install_by_hand, package, payment_line
 from kit.machines import blocks_of, isolate
-from kit.playbooks import PAUSE_GEO, kill_after, pids, play, play_twice
+from kit.playbooks import kill_after, pids, play, play_twice
 
 CLASSES = ("city", "geo")
 BATCH = 20
@@ -43,7 +43,7 @@ def load(ops):
             ends.set()
     for name, payer in payers.items():
         said = ops.sh(ENV + f"tercet verify --journal {name} --certs certs/audit.1")
-        assert payer.result() > 20 * BATCH and said.count(f"ok: {payer.result():,} entries") == 5, said
+        assert payer.result() > 20 * BATCH and said.count(f"ok: {payer.result():,} entries") == 6, said
         print(f"class {name}: {payer.result()} payments, none failed", flush=True)
 
 
@@ -81,13 +81,15 @@ def trial(dir):
 
     running = pids(nodes)
     with stating_level(nodes["c1"], "c1", 4):
-        said = play(ops, f"{call} {PAUSE_GEO}", refusal="c1 is at level 4")
+        said = play(ops, call, refusal="c1 is at level 4")
     assert "0.5.0" in said and "--migrate" in said, said
 
     with load(ops):
-        play(ops, f"{call} -e tercet_spare_seconds=3", refusal="cannot spare c1")
+        nodes["c2"].sh("systemctl stop tercet@c2")
+        play(ops, f"{call} --limit '!c2' -e tercet_spare_seconds=3", refusal="cannot spare c1")
+        nodes["c2"].sh("systemctl start tercet@c2")
+        running["c2"] = pids(nodes)["c2"]
         assert pids(nodes) == running and {node.sh("tercet --version") for node in nodes.values()} == {old}
-        call += f" {PAUSE_GEO}"
         kill_after(ops, call, "Install the package", "b2")
         assert upgraded() == {"b1"}
         play(ops, f"{call} --limit tercet_nodes -e tercet_package=$(echo /root/old/*.deb)")
@@ -99,7 +101,7 @@ def trial(dir):
         assert upgraded() == set(nodes) and done.items() <= pids(nodes).items() and runs(ops, "tercet-backup") == new
         ops.sh(ENV + blocks_of("Replace the nodes", "upgrades")[1])
         play(ops, "deploy.yml", refusal="tercet_adopt")
-        play(ops, f"deploy.yml -e tercet_adopt=true {PAUSE_GEO}")
+        play(ops, "deploy.yml -e tercet_adopt=true")
     ops.sh("systemctl start tercet-backup-verify")
     ops.sh("tercet restore drill --from /var/lib/tercet-backup --key-file safe/safe.key --scratch /var/lib/tercet/scratch")
     return "an upgrade that was killed twice, a way back, and the playbooks' adoption of the cluster"

@@ -6,7 +6,7 @@ Afterwards the package is installed again and removed, a node is killed, and a r
 
 import pytest
 from kit import wait_for
-from kit.installation import ENV, boot, check_timers, install_by_hand, package, payment_line
+from kit.installation import ENV, boot, check_timers, declare_accounts, install_by_hand, package, payment_line
 from kit.machines import isolate
 
 RESTORE = """
@@ -16,7 +16,7 @@ tercet restore plan --from /var/lib/tercet-backup --key-file safe/safe.key --top
 tercet certs init --ca safe/new --cluster corrected
 tercet certs node --ca safe/new --topology new.toml --out new
 tercet certs client --ca safe/new --out new/audit.1 human/audit.1
-for node in a1 a2 b1 b2 c1; do
+for node in a1 a2 b1 b2 c1 c2; do
     tar -c -C /var/lib tercet-backup -C /root plan.json new.toml backup/backup.key "new/$node" | ssh "$node" tar -x
 done
 """
@@ -43,6 +43,7 @@ def trial(dir):
     ops, nodes = boot(dir)
     install_by_hand(ops, nodes, deb)
     ops.sh(ENV + "tercet journal create interbank --currency CNY --business-date 2026-01-05 --certs certs/clearing.1")
+    ops.sh(ENV + declare_accounts("interbank"))
     ops.sh(ENV + f"echo '{payment_line('first')}' | tercet append --journal interbank --file - --certs certs/gateway-1")
     for name, node in nodes.items():
         status = node.sh(f"cat /proc/{node.pid(f'tercet@{name}')}/status")

@@ -12,7 +12,7 @@ import subprocess
 import urllib.request
 
 import pytest
-from kit import NODES, ROOT, TERCET, wait_for
+from kit import ROOT, SIX_NODES, TERCET, wait_for
 from kit.machines import PATH, Machine, blocks_of, isolate, sh
 
 API_SERVER = """
@@ -112,7 +112,7 @@ def trial(dir):
     found = json.loads(here("kubectl -n tercet get statefulsets,services,secrets,configmaps -o json"))["items"]
     stored = {(item["kind"], item["metadata"]["name"]): item for item in found}
 
-    pods = [Pod(dir, name, number, stored) for name, number, _ in NODES]
+    pods = [Pod(dir, name, number, stored) for name, number, _ in SIX_NODES]
     for pod in pods:
         resources = pod.container["resources"]
         assert resources["limits"]["memory"] == resources["requests"]["memory"], "a node sizes its filters by the limit"

@@ -5,8 +5,8 @@ import os
 import shutil
 from pathlib import Path
 
-from kit import NODES, ROOT, TERCET
-from kit.entries import payment
+from kit import ROOT, SIX_NODES, TERCET
+from kit.entries import declaration, payment
 from kit.machines import Server, blocks_of, introduce, sh
 
 EXAMPLE = ROOT / "node/deploy/ansible/example"
@@ -20,7 +20,7 @@ tercet certs init --ca safe/ca --cluster clearing
 tercet certs node --ca safe/ca --topology topology.toml --out certs
 for who in human/{ops.1,sec.1,clearing.1,audit.1} svc/gateway-1; do tercet certs client --ca safe/ca --valid 90d --out "certs/${who#*/}" "$who"; done
 tercet certs client --ca safe/ca --valid 90d --out backup svc/backup
-for node in a1 a2 b1 b2 c1; do scp -r topology.toml "certs/$node" "$node:"; done
+for node in a1 a2 b1 b2 c1 c2; do scp -r topology.toml "certs/$node" "$node:"; done
 """
 FIRST_BACKUP = """
 tercet access apply access.toml --certs certs/sec.1 --timeout 120
@@ -36,7 +36,7 @@ def package(dir):
 
 def boot(dir):
     """The machine ops, and those of the nodes by name."""
-    nodes = {name: Server(dir, name, number) for name, number, _ in NODES}
+    nodes = {name: Server(dir, name, number) for name, number, _ in SIX_NODES}
     ops = Server(dir, "ops", 9)
     introduce(ops, [ops, *nodes.values()])
     return ops, nodes
@@ -70,3 +70,9 @@ def check_timers(ops):
 
 def payment_line(key):
     return json.dumps(payment(key, "A", "B", 100))
+
+
+def declare_accounts(journal):
+    """The command that declares the accounts of `payment_line`."""
+    lines = "\n".join(json.dumps(declaration(name)) for name in "AB")
+    return f"echo '{lines}' | tercet append --journal {journal} --file - --certs certs/clearing.1\n"

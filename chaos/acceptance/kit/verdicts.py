@@ -5,6 +5,8 @@ import json
 from kit import run_tercet, wait_for
 
 SAFE, DEGRADED, REFUSED, UNKNOWN = range(4)
+# A cluster that does not answer counts as one that refuses.
+CODES = {"safe": SAFE, "degraded": DEGRADED, "refused": REFUSED, "unknown": REFUSED}
 CLASSES = {"city": 1, "geo": 2}
 
 
@@ -15,7 +17,7 @@ def command(cluster, *arguments):
 def health(cluster, *arguments):
     done = command(cluster, "health", "--output", "json", *arguments)
     answer = json.loads(done.stdout)
-    assert answer["exit_code"] == done.returncode == ["safe", "degraded", "refused", "unknown"].index(answer["verdict"]), done
+    assert answer["exit_code"] == done.returncode == CODES[answer["verdict"]], done
     return answer
 
 

@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from kit import ALONE, DAY, NEXT_DAY, REMOTE_LINES, TERCET, Cluster, Pki, eventually, set_cut, skip_part, wait_for
+from kit import ALONE, DAY, NEXT_DAY, REMOTE_LINES, TERCET, Cluster, Pki, create_by_command, eventually, set_cut, skip_part, wait_for
 from kit.console import UETR, Json, append, declaration, get, payment, start_console
 from kit.takeover import take_over
 
@@ -31,19 +31,19 @@ def payments(prefix: str, count: int) -> list[Json]:
 def clear_a_day(cluster: Cluster) -> None:
     """A settled and sealed day, and a second one with a refusal and a reversal."""
     client, journal = cluster["a1"].client, ("--journal", "cnaps")
-    cluster["a1"].says("journal", "create", "cnaps", "--currency", "CNY", "--business-date", DAY, "--sessions")
+    cluster["a1"].says("journal", "create", "cnaps", "--currency", "CNY", "--business-date", DAY, "--class", "city")
     append(client, "cnaps", [declaration(bank, 70_000_000) for bank in BANKS])
     cluster["a1"].says("account", "declare", "SETTLEMENT", *journal, "--role", "settlement", "--participant", "TERCET")
     append(client, "cnaps", payments("first", 40))
     cluster["a1"].says("session", "close", "1", *journal)
-    cluster["a1"].says("settle", "prepare", "1", *journal, "--anyway")
+    cluster["a1"].says("settle", "prepare", "1", *journal)
     cluster["a1"].says("settle", "final", "1", *journal, "--reference", "RTGS-4711")
     cluster["a1"].says("day", "cut", *journal, "--closing", DAY, "--next", NEXT_DAY)
     cluster["a1"].says("day", "seal", DAY, *journal, "--close-late")
     wanted = payment("ord-1", BANKS[0], BANKS[2], 1_250_000, references={"uetr": UETR, "end_to_end_id": "E2E-7"})
     append(client, "cnaps", [wanted, *payments("second", 90), payment("too-much", BANKS[1], BANKS[0], 10**12)], NEXT_DAY)
     cluster["a1"].says("reverse", *journal, "--key", "ord-1")
-    cluster["a1"].says("journal", "create", "edge", "--currency", "CNY", "--business-date", DAY)
+    create_by_command(cluster["a1"].endpoint, "edge", accounts=["<b>清算", "BANK-B"])
     append(client, "edge", [payment("largest", "<b>清算", "BANK-B", 2**63 - 1)])
     append(client, "cnaps", [payment("#3", BANKS[7], BANKS[1], 4_711, references={"end_to_end_id": "KEYED-LIKE-A-SEQ"})], NEXT_DAY)
 
@@ -110,7 +110,7 @@ class Steps:
         hold = lambda key, **more: append(node.client, "switch", [payment(key, "PAYER-BANK", "PAYEE-BANK", 2_125, kind="HOLD", **more)])
         amend = lambda *flags: node.says("journal", "amend", "--journal", "switch", *flags)
         node.says("journal", "create", "switch", "--currency", "CNY", "--business-date", DAY)
-        append(node.client, "switch", [declaration("PAYER-BANK", 10_000)])
+        append(node.client, "switch", [declaration("PAYER-BANK", 10_000), declaration("PAYEE-BANK", 0)])
         hold("endless")
         amend("--hold-timeout", "3h", "--own-hold-timeouts")
         hold("by-journal")

@@ -8,14 +8,17 @@ import os
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
 from kit import DAY, Client, Cluster, eventually, wait_for
 from kit.console import UETR, append, declaration, get, payment, start_console
+from kit.entries import ACCOUNTS as WALLETS
+from kit.protocol import INTERNAL
 
 JOURNALS, ACCOUNTS, BATCH = 1_000, 1_000_000, 5_000
-SECONDS = 20
+BANKS, SECONDS = 200, 20
 # A page asks once a second.
 PAGE_PAUSE = 1.0
 # Each screen, and what it shows once it has its data.
@@ -35,6 +38,9 @@ SCREENS = {
 
 def append_batch(client: Client, first: int) -> None:
     """Payments between new accounts, from this number on."""
+    for begin in (first, first + BATCH):
+        names = [f"account-{number}" for number in range(max(begin, BANKS), begin + BATCH)]
+        eventually(partial(client.declare, "big", names, timeout=60, role=INTERNAL))
     request = client.type("AppendRequest")(journal="big")
     for number in range(first, first + 2 * BATCH, 2):
         entry = request.entries.add(key=f"p{number}", kind="PAYMENT", business_date=DAY)
@@ -45,15 +51,15 @@ def append_batch(client: Client, first: int) -> None:
 
 def fill(cluster: Cluster) -> None:
     client = cluster["a1"].client
-    cluster["a1"].says("journal", "create", "big", "--currency", "CNY", "--business-date", DAY, "--sessions")
-    append(client, "big", [declaration(f"account-{n}", 10**9) for n in range(200)])
+    cluster["a1"].says("journal", "create", "big", "--currency", "CNY", "--business-date", DAY)
+    append(client, "big", [declaration(f"account-{n}", 10**9) for n in range(BANKS)])
     for first in range(0, ACCOUNTS, 2 * BATCH):
         append_batch(client, first)
     append(client, "big", [payment("wanted", "account-7", "account-8", 1, references={"uetr": UETR})])
 
     def make(number: int) -> None:
         eventually(lambda: client.create_journal(f"j{number:03}"))
-        append(client, f"j{number:03}", [payment("first", "A", "B", 1)])
+        append(client, f"j{number:03}", [payment("first", *WALLETS, 1)])
 
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(make, range(JOURNALS - 1)))

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import DAY, NEXT_DAY, TERCET, Cluster, postings, wait_for
+from kit import DAY, NEXT_DAY, TERCET, Cluster, declaration, is_setup, postings, wait_for
 from kit.relay import FailingRelay
 
 
@@ -31,7 +31,8 @@ class Shell:
         return done
 
     def keys(self, line, **env):
-        return [json.loads(entry)["entry"]["key"] for entry in self(line, **env).stdout.splitlines()]
+        keys = [json.loads(entry)["entry"]["key"] for entry in self(line, **env).stdout.splitlines()]
+        return [key for key in keys if not is_setup(key)]
 
 
 class Journal:
@@ -48,8 +49,8 @@ class Journal:
 
 
 def paying(j, node):
-    """In a production journal, a payment is booked once, whatever happens between its repetitions."""
-    j(f"journal create --production --currency CNY --business-date {DAY}")
+    """A payment is booked once, whatever happens between its repetitions."""
+    j(f"journal create --currency CNY --business-date {DAY}")
     for bank in ("BANK-A", "BANK-B"):
         assert "from -2,000.00" in j(f"account declare {bank} --role position --participant {bank} --currency CNY --cap 2,000.00").stdout
     pay = "pay BANK-A BANK-B 1,250.50 CNY --key k1"
@@ -78,28 +79,31 @@ def paying(j, node):
         j(line)
     assert j.balances() == {"BANK-A": -1251_00, "BANK-B": 1251_00}
     j("reverse --key k1")
-    assert "is not paid again" in j(pay).stderr and j.balances() == {"BANK-A": -50, "BANK-B": 50}
-    warnings = j("account declare bank-a --currency CNY --cap 10").stderr
-    assert '"BANK-A" exists, too' in warnings and "needs --role position" in warnings, warnings
+    assert "is not paid again" in j(pay, 6).stderr and j.balances() == {"BANK-A": -50, "BANK-B": 50}
+    assert "--role" in j("account declare bank-a --currency CNY --cap 10", 2).stderr
+    assert '"BANK-A" exists' in j("account declare bank-a --role internal --currency CNY --cap 10", 3).stderr
 
 
 def slips(j):
-    """In a journal without rules, a likely slip is named, and keeps its exit code."""
-    create = f"journal create --business-date {DAY} --currency"
+    """A likely slip is refused, and named."""
+    create = f"journal create --no-sessions --business-date {DAY} --currency"
     assert "the code is CNY" in j(f"{create} RMB", 3).stderr
     j(f"{create} CNY,JPY")
     assert "the code is TWD" in j("journal amend --add-currency NTD", 2).stderr
     assert "payments in TWD will not match" in j("journal amend --add-currency NTD:2").stderr
-    assert 'opened the account "AB"' in j("pay AB CD 1,250 JPY --key k1").stderr
-    assert '"cd"; "CD" exists' in j("pay AB cd 1 JPY --key k2").stderr
-    assert j.balances() == {"AB": -1251, "CD": 1250, "cd": 1}
+    assert "tercet account declare" in j("pay AB CD 1,250 JPY --key k1", 3).stderr
+    j("account declare AB --role customer --currency JPY --unlimited")
+    j("account declare CD --role customer")
+    j("pay AB CD 1,250 JPY --key k1")
+    assert '"CD" exists' in j("pay AB cd 1 JPY --key k2", 3).stderr
+    assert j.balances() == {"AB": -1250, "CD": 1250}
     j(f"day cut --closing {DAY} --next {NEXT_DAY}")
     assert "done before" in j("pay AB CD 1250 JPY --key k1").stdout
-    assert "cannot be scheduled" in j("pay AB CD 1 JPY --key ahead --business-date 2062-01-05").stderr
-    assert 'no account "ab" in free; "AB" exists' in j("balance ab").stderr
+    assert "has not begun" in j("pay AB CD 1 JPY --key ahead --business-date 2062-01-05", 3).stderr
+    assert 'no account "ab" in free; "AB" exists' in j("balance ab", 3).stderr
     assert "code is CNY" in j("statement AB --currency RMB", 3).stderr
 
-    assert "--cap 1,000.00" in j("account declare EF --currency CNY --floor 1000.00").stderr
+    assert "--cap 1,000.00" in j("account declare EF --role internal --currency CNY --floor 1000.00").stderr
     assert "nothing has been posted" in j("balance EF").stderr
     done = j("account limit EF --currency CNY --floor=-1,000.00 --ceiling 2,000.00")
     assert "from -1,000.00 to 2,000.00" in done.stdout and not done.stderr, done
@@ -110,7 +114,8 @@ def slips(j):
 def journals(tercet, at):
     """A flag goes before TERCET_JOURNAL, which fills a gap and never filters."""
     for name in ("one", "two"):
-        tercet(f"--endpoint {at} --timeout 1m journal create --journal {name} --currency CNY --business-date {DAY}")
+        tercet(f"--endpoint {at} --timeout 1m journal create --journal {name} --class city --currency CNY --business-date {DAY}")
+        tercet(f"append --endpoint {at} --journal {name} --file -", stdin="\n".join(json.dumps(declaration(account)) for account in "AB"))
     env = {"TERCET_ENDPOINT": at, "TERCET_JOURNAL": "one"}
     tercet("append --file -", stdin=payment("k1"), **env)
     tercet("--journal two append --file -", stdin=payment("k2"), **env)

@@ -7,7 +7,7 @@ import struct
 import subprocess
 
 import pytest
-from kit import DAY, TERCET, Cluster, Load, terminate, wait_for
+from kit import DAY, TERCET, Cluster, Load, create_by_command, terminate, wait_for
 from kit.doors import refused
 from kit.entries import payment
 from kit.metrics import metric
@@ -15,7 +15,7 @@ from kit.verbs import J, append, command, keys, tercet
 
 
 def refusals(cluster):
-    tercet(cluster, "account", "declare", "A", *J, "--currency", "CNY", "--floor=-100.00")
+    tercet(cluster, "account", "declare", "A", *J, "--role", "customer", "--currency", "CNY", "--floor=-100.00")
     over, excess = payment("over", "A", "B", 50_000, DAY), "A would exceed its debit cap by 400.00 CNY"
     assert excess in append(cluster, [over], code=3)
     # The first posting to A is a credit.
@@ -24,9 +24,9 @@ def refusals(cluster):
     assert excess in append(cluster, [over], "--record-refusals", code=6)
     # Released packs and exports have this text.
     assert "metadata `short_by` says by how many minor units" in tercet(cluster, "read", *J).stdout
-    assert '"over" already belongs to a different entry, seq 2' in append(cluster, [payment("over", "A", "B", 1, DAY)], code=3)
-    assert "`tercet account limit`" in tercet(cluster, "account", "declare", "A", *J, "--currency", "CNY", "--floor=-200.00", code=3).stderr
-    assert "`tercet journal create --sessions`" in tercet(cluster, "positions", *J, code=3).stderr
+    assert '"over" already belongs to a different entry, seq 7' in append(cluster, [payment("over", "A", "B", 1, DAY)], code=3)
+    assert "`tercet account limit`" in tercet(cluster, "account", "declare", "A", *J, "--role", "customer", "--currency", "CNY", "--floor=-200.00", code=3).stderr
+    assert "--no-sessions" in tercet(cluster, "positions", *J, code=3).stderr
 
 
 def another_run_books_meanwhile(cluster):
@@ -40,8 +40,8 @@ def another_run_books_meanwhile(cluster):
 
 
 def empty_range(cluster):
-    done = tercet(cluster, "read", *J, "--from", 9)
-    assert not done.stdout and "from seq 9: its last entry is seq 4" in done.stderr, done
+    done = tercet(cluster, "read", *J, "--from", 19)
+    assert not done.stdout and "from seq 19: its last entry is seq 9" in done.stderr, done
     assert "--to 2 is before --from 3" in tercet(cluster, "read", *J, "--from", 3, "--to", 2).stderr
 
 
@@ -82,7 +82,7 @@ def clean_stop(cluster):
 def trial(dir):
     with Cluster(dir, tls=True) as cluster:
         os.environ["TERCET_CERTS"] = str(cluster.pki.dir / "svc-trial")
-        tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DAY)
+        create_by_command(cluster.endpoints, "j", accounts="BCDE")
         for check in (refusals, another_run_books_meanwhile, empty_range, unbooked_entries, reset_handshake, clean_stop):
             check(cluster)
 

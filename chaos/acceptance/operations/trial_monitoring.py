@@ -133,8 +133,8 @@ def metrics_and_dashboard(prometheus):
     rules = [rule for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
     for rule in rules:
         assert rule["health"] == "ok", rule
-        # This cluster offloads nothing, and trial_calendar looks for the selectors of clearing.
-        for selector in re.findall(r"tercet_(?!offload|journal|calendar)\w+(?:\{[^}]*\})?", rule["query"]):
+        # This cluster offloads nothing, no site is away yet, and trial_calendar looks for the selectors of clearing.
+        for selector in re.findall(r"tercet_(?!offload|journal|calendar|site_away)\w+(?:\{[^}]*\})?", rule["query"]):
             wait_for(f"{rule['name']} has its {selector}", lambda selector=selector: prometheus.query(selector), pause=0.2)
     return len(queries)
 
@@ -173,6 +173,7 @@ def trial(dir):
 
         cluster["c1"].pause()
         prometheus.fires("TercetPaymentsRefused", "class", ["geo"])
+        prometheus.fires("TercetRemoteSiteAway", "site", ["west"])
         cluster["c1"].resume()
         prometheus.fires("TercetPaymentsRefused", "class", [])
 

@@ -11,7 +11,7 @@ from kit import CITY, INSIDE, PATIENCE, REMOTE_LINES, Cluster, eventually, reaso
 from kit.disks import fill, mount
 from kit.prometheus import Prometheus, needs_prometheus
 from kit.survivors import fenced, start, take_over
-from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, UNKNOWN, becomes
+from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, becomes
 
 
 def pay(node, name):
@@ -46,7 +46,7 @@ def the_budget_is_spent(cluster, prometheus):
     cluster["b1"].says("policy", "set", "--geo", "adaptive", "--budget-entries", "3")
     cluster.cut_lines(True)
     is_quiet(cluster, prometheus, DEGRADED)
-    assert "it is refused until that is back" in cluster["b1"].says("policy", "set", "--geo", "required")
+    assert "not in force until the remote site has it" in cluster["b1"].refuses("policy", "set", "--geo", "required")
     is_refused(cluster["b1"], "geo", "PLACEMENT_UNREACHABLE")
     is_critical(prometheus, "TercetPaymentsRefused", "class", ["geo"])
     becomes(cluster, REFUSED, geo="budget_spent")
@@ -81,7 +81,7 @@ def certificates_expire(cluster, prometheus):
         node.client.admin("ReloadCertificates")
     wait_for("the certificates expire", lambda: not prometheus.query("up == 1"), patience=60 + PATIENCE, pause=1)
     is_critical(prometheus, "TercetClusterDown")
-    becomes(cluster, UNKNOWN, "--timeout", "1")
+    becomes(cluster, REFUSED, "--timeout", "1", geo="no_answer")
     cluster.pki.nodes(valid="90d")
 
 

@@ -45,11 +45,10 @@ def reports(dir):
         assert "not_tested" not in json.loads(tercet(cluster, *drill, "--rpo", "0s", code=5).stdout)
         an_edited_page_is_detected(cluster, dir / "restore")
 
-        tercet(cluster, "health", "--strict", "--without", "nowhere", code=3)
-        assert tercet(cluster, "health", "--strict", "--wrong", code=3).stdout.startswith("UNKNOWN: unexpected argument")
+        tercet(cluster, "health", "--without", "nowhere", code=3)
+        assert tercet(cluster, "health", "--strict", code=3).stdout.startswith("UNKNOWN: unexpected argument")
         cluster.kill(*cluster)
-        tercet(cluster, "health", "--timeout", "200ms", code=3)
-        assert tercet(cluster, "health", "--timeout", "200ms", "--strict", code=2).stdout.startswith("NO ANSWER: ")
+        assert tercet(cluster, "health", "--timeout", "200ms", code=2).stdout.startswith("NO ANSWER: ")
 
 
 def metrics(node, who):
@@ -114,14 +113,15 @@ def takeover(dir):
         def health(*arguments, word, code):
             wait_for(word, lambda: (done := tercet(cluster, "health", *arguments, code=None)).stdout.startswith(word) and done.returncode == code)
 
-        health(word="NOT SALVAGED:", code=0)
-        health("--strict", word="NOT SALVAGED:", code=1)
-        health("--strict", "--without", "b1", word="SAFE:", code=0)
-        (history,) = json.loads(tercet(cluster, "health", "--json", code=None).stdout)["unsalvaged"]
+        health(word="NOT SALVAGED:", code=1)
+        health("--without", "b1", word="SAFE:", code=0)
+        answer = json.loads(tercet(cluster, "health", "--json", code=None).stdout)
+        (history,) = answer["unsalvaged"]
+        assert answer["verdict"] == "degraded", answer
         assert json.loads(tercet(cluster, "status", "--json").stdout)["unsalvaged"] == [history]
         assert tercet(cluster, "status").stdout.count(history["id"]) == 1 and unsalvaged(remote) == 1
         succeeded(operator("recovery", "write-off", history["id"], "--reason", "the disks are destroyed"))
-        health("--strict", word="SAFE:", code=0)
+        health(word="SAFE:", code=0)
         wait_for("the metric falls", lambda: unsalvaged(remote) == 0)
         people.succeeds("c1", "auditor", "audit", "verify")
 

@@ -65,6 +65,7 @@ def losses(dir):
     with Cluster(dir, groups=2, tls=True, start=False) as cluster:
         begin(cluster)
         assert command(cluster, "health").stdout.startswith("SAFE: payments are accepted\n")
+        assert health(cluster)["costs"][0].startswith("c1 is the only voter of site west")
         for name in cluster.nodes:
             probes_become(name, 200, 200)
         for wrong in (["--nonsense"], ["--without", "x9"], ["--without", ""], ["--context", "none"], ["--output", "xml"]):
@@ -109,7 +110,7 @@ def losses(dir):
         assert command(cluster, "status").returncode == 0
         probes_become("b2", 503, 503)
         cluster.kill("b2", "c1")
-        assert health(cluster, "--timeout", "1")["exit_code"] == UNKNOWN
+        assert health(cluster, "--timeout", "1")["verdict"] == "unknown"
 
 
 def behind(dir):

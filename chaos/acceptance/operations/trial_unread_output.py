@@ -41,7 +41,7 @@ def trial(dir):
             began = time.monotonic()
             assert node.client.status(timeout=1.0).node == node.name
             slowest = max(slowest, time.monotonic() - began)
-        assert len(cluster["c1"].client.read("j")) == MOVES
+        assert len(cluster["c1"].client.read_appended("j")) == MOVES
         # Nor does the end wait.
         assert cluster["b2"].stop(10) == 0
         return f"{MOVES} moves, every status within {slowest * 1000:.0f} ms"

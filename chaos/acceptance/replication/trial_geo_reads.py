@@ -31,7 +31,7 @@ def restart_without_remote(cluster):
 
 
 def count(client):
-    return len(client.read("read", durability_class=GEO))
+    return len(client.read_appended("read", durability_class=GEO))
 
 
 def shown(dir):

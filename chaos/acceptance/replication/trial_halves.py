@@ -94,7 +94,7 @@ def trial(dir):
                 lambda: (s := node.status()) and any(f"other entries on {names} than on a majority" in w for w in s.warnings),
             )
         wait_for("those who are left acknowledge", lambda: appended(left, "after"))
-        keys = [stored.entry.key for stored in wait_for("a reader", lambda: first_answer(left, lambda client: client.read("j")))]
+        keys = [stored.entry.key for stored in wait_for("a reader", lambda: first_answer(left, lambda client: client.read_appended("j")))]
         side, lost = ("near", "far") if left is near else ("far", "near")
         # A request that was under way when the other half came to its end is repeated in the half that is left.
         keys = [key for key in keys if not key.startswith(lost)]

@@ -70,7 +70,7 @@ def trial(dir):
         assert gap < GAP_MAX, said
         # A caller may lose its connection, and tries elsewhere; nothing that was proposed is left open.
         assert "OUTCOME_UNKNOWN" not in load.errors, said
-        entries = cluster["c1"].client.read("j")
+        entries = cluster["c1"].client.read_appended("j")
         assert len(entries) >= load.acknowledged
         del held, bare
         requests.put(None)

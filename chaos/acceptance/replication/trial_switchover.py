@@ -79,6 +79,6 @@ def trial(dir, clients=64, rounds=3):
         assert loss_gap < GAP_AT_LOSS_MAX, f"gap {loss_gap * 1000:.0f} ms"
         for load in loads:
             load.stop()
-            entries = remote.read(load.journal)
+            entries = remote.read_appended(load.journal)
             assert len({entry.entry.key for entry in entries}) == len(entries) >= load.acknowledged
         return f"longest gap {gap * 1000:.0f} ms in {2 * rounds + 1} moves under {clients} clients, {loss_gap * 1000:.0f} ms with the target killed"

@@ -58,7 +58,7 @@ def trial(dir):
             mend(node)
         cluster.whole()
         for journal in journals:
-            entries = wait_for("a read", lambda: unless_refused(lambda: a1.client.read(journal)))
+            entries = wait_for("a read", lambda: unless_refused(lambda: a1.client.read_appended(journal)))
             assert [record.entry.key for record in entries] == ["first"], (journal, entries)
 
         # What may differ is ignored, and said.

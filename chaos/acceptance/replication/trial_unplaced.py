@@ -7,8 +7,11 @@ it shows. Once the site is back, all of them are there.
 import collections
 from functools import partial
 
-from kit import DAY, GEO, LOCAL, NEXT_DAY, Cluster, Refused, eventually, start_threads, wait_for_each
+from kit import SETUP_SEQS, expect_refusal, DAY, GEO, LOCAL, NEXT_DAY, Cluster, Refused, eventually, start_threads, wait_for_each
 from kit.protocol import CREDIT, CUTOFF, DEBIT, HOLD, PAYMENT
+
+# The accounts A and B, a payment and two holds.
+PLACED = SETUP_SEQS + 5
 
 
 def request(client, key, kind, amount=0, **more):
@@ -48,12 +51,12 @@ def shown(node):
 def trial(dir):
     with Cluster(dir) as cluster:
         client = cluster.leader().client
-        client.create_journal("far", durability_class=GEO)
+        client.create_journal("far", durability_class=GEO, accounts=["A", "B"])
         client.call("Append", request(client, "p0", PAYMENT, 100))
         client.call("Append", request(client, "h0", HOLD, 30, expires_on=DAY))
         client.call("Append", request(client, "h1", HOLD, 7, expires_on=NEXT_DAY))
         city = [node for node in cluster if node.zone != "c"]
-        wait_for_each(city, "shows the three entries", lambda node: shown(node) == 3)
+        wait_for_each(city, "shows the three entries", lambda node: shown(node) == PLACED)
         cluster["c1"].pause()
         told = []
 
@@ -73,10 +76,13 @@ def trial(dir):
         waiting = start_threads([*(partial(append, number) for number in range(1, 11)), cut])
         while any(thread.is_alive() for thread in waiting[:10]):
             for node in city:
-                assert shown(node) == 3, node.name
+                assert shown(node) == PLACED, node.name
         assert "booked" not in told, told
+        refusal = expect_refusal(lambda: client.call("Append", request(client, "late", PAYMENT, 1)), "PLACEMENT_UNREACHABLE")
+        assert (refusal.metadata["cause"], refusal.metadata["site"]) == ("site-away", "west"), refusal.metadata
+        assert "`tercet policy set --geo adaptive --site-lost west`" in refusal.details, refusal
         cluster["c1"].resume()
         waiting[-1].join()
-        wait_for_each(cluster, "shows the cut-off", lambda node: shown(node) > 3)
+        wait_for_each(cluster, "shows the cut-off", lambda node: shown(node) > PLACED)
         assert {shown(node) for node in cluster} == {shown(cluster["a1"])}
         return f"{collections.Counter(told)} while the remote site was silent; then {shown(cluster['a1'])} entries"

@@ -46,6 +46,6 @@ def trial(dir):
                 node.start()
         cluster.whole()
         assert client.append("j", ["never-0"])[0].replayed is False
-        keys = [entry.entry.key for entry in client.read("j")]
+        keys = [entry.entry.key for entry in client.read_appended("j")]
         assert keys.count("before") == 1 and not {f"never-{n}" for n in range(1, 5)} & set(keys), keys
         return f"named for {forgotten:.1f} s after its death; refusals took at most {slowest * 1000:.0f} ms"

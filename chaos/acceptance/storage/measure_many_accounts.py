@@ -49,6 +49,9 @@ def trial(dir):
             cluster = clusters[name] = stack.enter_context(Cluster(dir / str(number), start=False))
             cluster.start(program=program)
             eventually(partial(cluster["a1"].client.create_journal, "j"))
+            for first in range(0, ACCOUNTS if program == TERCET else 0, ENTRIES):
+                names = [f"account-{number:08}" for number in range(first, first + ENTRIES)]
+                eventually(partial(cluster["a1"].client.declare, "j", names))
             pay(cluster, random.sample(range(ACCOUNTS), ACCOUNTS))
         for _ in range(int(sys.argv[1]) if sys.argv[1:] else 3):
             for name, cluster in clusters.items():

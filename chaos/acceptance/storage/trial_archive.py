@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import LOCAL, ROOT, TERCET, Cluster, Node, Refused, eventually, finished, json_lines, stop, wait_for
+from kit import LOCAL, ROOT, SETUP_SEQS, TERCET, Cluster, Node, Refused, eventually, finished, json_lines, stop, wait_for
 from kit.damage import flip
 from kit.metrics import gauge
 
@@ -136,7 +136,7 @@ def damage(node: Node, files: list[str]) -> None:
 def seqs(node: Node) -> list[int] | None:
     """The node's own copy of the entries in the small units. None: it cannot read all of them yet."""
     try:
-        return [stored.seq for stored in node.client.read(JOURNAL, from_seq=1, to_seq=SMALL_UNITS + 1, consistency=LOCAL)]
+        return [stored.seq for stored in node.client.read(JOURNAL, from_seq=1, to_seq=SETUP_SEQS + SMALL_UNITS + 1, consistency=LOCAL)]
     except Refused as refusal:
         assert refusal.code.name == "UNAVAILABLE", refusal
         return None

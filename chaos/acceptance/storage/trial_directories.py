@@ -15,7 +15,7 @@ NOBODY = 65534
 
 
 def keys(node):
-    return [entry.entry.key for entry in node.client.read("j")]
+    return [entry.entry.key for entry in node.client.read_appended("j")]
 
 
 def acknowledged(cluster, names, prefix, count=5):

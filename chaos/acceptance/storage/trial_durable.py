@@ -5,12 +5,13 @@ Each command runs under strace, in a tree that belongs to another user if the tr
 
 import json
 import os
+import re
 import shutil
 import stat
 import subprocess
 
 import pytest
-from kit import CITY, DAY, ROOT, TERCET, Cluster, postings, skip, skip_part, wait_for
+from kit import CITY, DAY, ROOT, TERCET, Cluster, create_by_command, postings, skip, skip_part, wait_for
 from kit.backups import cut
 from kit.syscalls import STRACE, fault_of, follow
 from kit.takeover import take_over
@@ -88,7 +89,12 @@ def clearing_day(home):
     journal = ("--journal", "cnaps")
     (home.dir.parent / "table.csv").write_text(f"id,date,from,to,amount,currency\nrow-1,{DAY},AAAACNBJ,BBBBCNSH,1.00,CNY\n")
     inbox = [*sorted((ROOT / "node/iso20022/tests/data").glob("made-day-[1-4]*")), home.dir.parent / "table.csv"]
-    home("import", *inbox, *journal, "--init", "--answers", "out/answers")
+    inbox[-1].with_suffix(".csv.done").touch()
+    home("journal", "create", "cnaps", "--currency", "CNY", "--business-date", DAY, writes=False)
+    home("account", "declare", "HOUSE", *journal, "--role", "settlement", "--participant", "TERCET", writes=False)
+    for bank in sorted({bank for file in inbox[:-1] for bank in re.findall(r"BICFI>(\w{8})\w*<", file.read_text())}):
+        home("account", "declare", bank, *journal, "--role", "position", "--participant", bank, "--currency", "CNY", "--unlimited", writes=False)
+    home("import", *inbox, *journal, "--any-sender", "--answers", "out/answers")
     home("session", "close", "1", *journal, writes=False)
     home("settle", "prepare", "1", *journal, "--out", "out/rtgs/1")
     home("settle", "final", "1", *journal, "--reference", "RTGS-1", "--out", "out/notices")
@@ -118,14 +124,15 @@ def packs(home):
     home(*make, "out/packs/day")
     # As on NFS.
     home(*make, "out/packs/day", tamper=("-e", "inject=renameat2:error=EINVAL"))
-    home("pack", "verify", "out/packs/day", writes=False)
+    expect = ("--expect", json.loads((home.dir / "out/packs/day/day.json").read_text())["day_hash"])
+    home("pack", "verify", "out/packs/day", *expect, writes=False)
 
     # Killed at each rename, and when the old pack is being removed.
     pack = shutil.copytree(home.dir / "out/packs/day", home.dir.parent / "pack")
     for call, number in [("unlinkat", 1), ("renameat2", 1), ("?rename,?renameat", 1), ("?rename,?renameat", 2)]:
         command = ["strace", "-f", "-o", home.trace, "-e", f"inject={call}:signal=KILL:when={number}", TERCET, *make, pack]
         subprocess.run(command, env={**os.environ, **home.env}, capture_output=True, timeout=240, check=False)
-        home("pack", "verify", pack, writes=False)
+        home("pack", "verify", pack, *expect, writes=False)
         shutil.rmtree(pack.with_name(".pack.part"), ignore_errors=True)
 
 
@@ -188,7 +195,7 @@ def trial(dir):
             remote = cluster["c1"]
             home.env["TERCET_ENDPOINT"] = remote.endpoint
             without_a_cluster(home, remote.topology)
-            home("journal", "create", "j", "--currency", "CNY", "--business-date", DAY, writes=False)
+            create_by_command(remote.endpoint, "j", accounts="AB")
             clearing_day(home)
             packs(home)
             operation(home, cluster)

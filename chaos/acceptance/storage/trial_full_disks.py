@@ -43,15 +43,15 @@ def trial(dir):
         old.kill()
         rest = [node for node in cluster if node is not old]
         for node in rest:
-            wait_for(f"{node.name} reads", lambda node=node: reason_of(lambda: node.client.read("j")) is None)
-            assert len(node.client.read("j")) == 50
+            wait_for(f"{node.name} reads", lambda node=node: reason_of(lambda: node.client.read_appended("j")) is None)
+            assert len(node.client.read_appended("j")) == 50
             assert reason_of(lambda node=node: node.client.append("j", ["full"])) == "DISK_FULL"
 
         # Every node starts without a byte free, one after the other, and once more.
         for node in [old, *rest] * 2:
             node.restart()
             node.assert_starts()
-            wait_for(f"{node.name} reads", lambda node=node: reason_of(lambda: node.client.read("j")) is None)
+            wait_for(f"{node.name} reads", lambda node=node: reason_of(lambda: node.client.read_appended("j")) is None)
         assert reason_of(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL"
 
         for disk in disks.values():
@@ -61,7 +61,7 @@ def trial(dir):
             wait_for(kept, lambda node=node: not any("TOPOLOGY" in warning for warning in node.status().warnings))
         wait_for("appends are taken again", lambda: reason_of(lambda: cluster.leader().client.append("j", ["room"])) is None)
         for node in cluster:
-            keys = [entry.entry.key for entry in node.client.read("j")]
+            keys = [entry.entry.key for entry in node.client.read_appended("j")]
             assert keys == [f"k{n}" for n in range(50)] + ["room"], keys
 
 

@@ -127,6 +127,6 @@ def trial(dir):
         lost_parts(cluster)
         copied(cluster)
         put_back(cluster)
-        entries = cluster.leader().client.read("j")
+        entries = cluster.leader().client.read_appended("j")
         assert len(entries) == 5 + 5 + 20 + 1, len(entries)
     late_words_of_the_dead(dir / "late")

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import LOCAL, Cluster, eventually, flip_bit, stop, wait_for, wait_for_each
+from kit import LOCAL, SETUP_SEQS, Cluster, eventually, flip_bit, stop, wait_for, wait_for_each
 
 JOURNAL = "j"
 # A node that stops writes its newest keys as a table.
@@ -22,7 +22,7 @@ def grow(cluster):
     for _ in range(ROUNDS):
         receipts = eventually(partial(cluster["a1"].client.append, JOURNAL, [str(uuid.uuid4()) for _ in range(KEYS)]))
         first.update({receipt.key: (receipt.seq, receipt.chain_hash) for receipt in receipts})
-        wait_for_each(cluster, "has applied them", lambda node: bool((group := node.group()) and group.entries >= len(first)))
+        wait_for_each(cluster, "has applied them", lambda node: bool((group := node.group()) and group.entries >= SETUP_SEQS + len(first)))
         stop(*cluster)
         cluster.start()
     return first

@@ -110,8 +110,8 @@ async function search(page) {
   await sees(page, "main", "Nothing was found.");
   await find("too-much", "#voucher", /ABOCCNBJ: short by [\d,.]+ CNY/);
   await review(page, "refused");
-  await find("1", "main", "such as #17");
-  await page.getByRole("link", { name: "Show the entry with seq #1" }).click();
+  await find("2", "main", "such as #17");
+  await page.getByRole("link", { name: "Show the entry with seq #2" }).click();
   await sees(page, "main", "open-ICBKCNBJ");
   await open(page, `${setting.auditor}search?journal=cnaps&q=%233`, "#voucher", "KEYED-LIKE-A-SEQ");
   await find("largest", "#voucher", LARGEST);
