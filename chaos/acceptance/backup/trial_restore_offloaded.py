@@ -8,7 +8,7 @@ import shutil
 import pytest
 from kit import SETUP_SEQS, Cluster, eventually, wait_for_each
 from kit.backups import PLANTED, Backup, cut, tercet
-from kit.sealed_days import BANKS, DAYS, UNSETTLED, Journal, payment, two_days
+from kit.sealed_days import BANKS, DAYS, UNSETTLED, Journal, payment, two_days, verified
 
 JOURNAL, OLD = "interbank", "old-entries"
 # Long time-outs, so that a busy machine keeps its leader.
@@ -72,7 +72,7 @@ def trial(dir):
         oldest = original.append("oldest")
         journal = Journal(original["a1"], JOURNAL)
         two_days(journal, dir)
-        journal.run("day", "seal", DAYS[0], *UNSETTLED)
+        (sealed,) = journal.json("day", "seal", DAYS[0], *UNSETTLED)
         original.offload()
         # These are in no unit, only in the backup's tail.
         journal.append(payment("reserved", 2, BANKS[1], BANKS[0], 23, kind="HOLD"))
@@ -92,6 +92,9 @@ def trial(dir):
         assert restored.books() == before
         assert_duplicate(restored, oldest)
         Journal(restored["a1"], JOURNAL).run("verify")
+        Journal(restored["a1"], JOURNAL).run("pack", "make", DAYS[0], "--out", dir / "pack")
+        verified(dir / "pack", "--expect", sealed["day_hash"])
+        verified(dir / "pack", code=2)
 
         restored.offload()
         assert restored.books() == before

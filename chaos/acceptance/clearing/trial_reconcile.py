@@ -32,6 +32,15 @@ class Desk:
         assert [one["kind"] for one in json.loads(done.stdout)["differences"]] == kinds.split(), (kinds, done.stdout)
         return [one["what"] for one in json.loads(done.stdout)["not_compared"]]
 
+    def doubts(self, what: str, text: str) -> None:
+        """A file with this text has no difference, but agrees only if the part that is not compared is overridden."""
+        (self.dir / "theirs").write_text(text, encoding="utf-8")
+        done = self.tercet("reconcile", BANK, "theirs", "--json", codes=(6,))
+        assert [one["what"] for one in json.loads(done.stdout)["not_compared"] if one["may_be_payments"]] == [what], done.stdout
+        assert "--anyway=not-compared" in done.stderr, done.stderr
+        self.tercet("reconcile", BANK, "theirs", "--anyway=lost-records", "--reason", "another doubt", codes=(6,))
+        self.expect("", text, "--anyway=not-compared", "--reason", "it is another bank's")
+
 
 def planted(desk: Desk, text: str, date: str) -> None:
     """Changes the line with TX-102 in a statement that has one line for each entry."""
@@ -54,10 +63,15 @@ def planted(desk: Desk, text: str, date: str) -> None:
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster") as cluster:
         desk = Desk(cluster["a1"].client_port, dir)
-        desk.tercet("import", *sorted((ROOT / "node/iso20022/tests/data").glob("made-day-*")), "--init", codes=(6,))
+        run_tercet("journal", "create", "interbank", "--currency", "CNY", "--business-date", DAY, "--endpoint", cluster["a1"].endpoint)
+        desk.tercet("account", "declare", "TERCET", "--role", "settlement", "--participant", "TERCET")
+        for bank in (BANK, "BBBBCNSH", "CCCCCNGZ", "DDDDCNCD"):
+            desk.tercet("account", "declare", bank, "--role", "position", "--participant", bank, "--currency", "CNY", "--cap", "20,000.00")
+        desk.tercet("import", *sorted((ROOT / "node/iso20022/tests/data").glob("made-day-*")), "--any-sender", codes=(6,))
         desk.tercet("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
         (dir / "payments.csv").write_text(PAYMENTS)
-        desk.tercet("import", "payments.csv")
+        (dir / "payments.csv.done").touch()
+        desk.tercet("import", "payments.csv", "--any-sender")
         desk.tercet("settle", "prepare", 1, "--out", "rtgs")
         desk.tercet("settle", "final", 1, "--reference", "R1", "--out", "notices")
 
@@ -74,6 +88,12 @@ def trial(dir: Path) -> None:
             desk.expect("counterparty", statement(form).replace("BBBBCNSH", "CCCCCNGZ", 1))
             desk.expect("", statement(form, NEXT_DAY), "--from", NEXT_DAY)
         desk.expect("missing_in_file " * 3, camt, "--to", NEXT_DAY)
+
+        first_page = camt.replace("</GrpHdr>", "<MsgPgntn><PgNb>1</PgNb><LastPgInd>false</LastPgInd></MsgPgntn></GrpHdr>")
+        desk.doubts("other pages", first_page)
+        desk.expect("", first_page, "--partial")
+        desk.doubts("BkToCstmrAcctRpt", camt + camt.replace("camt.053", "camt.052").replace("BkToCstmrStmt", "BkToCstmrAcctRpt").replace("Stmt>", "Rpt>"))
+        desk.doubts("row of the bank", f"{PAYMENTS}P4,{NEXT_DAY},CCCCCNGZ,Bank A,40.00,CNY\n")
 
         [notice] = (dir / "notices").glob(f"*{BANK}*")
         desk.expect("", notice.read_text())
