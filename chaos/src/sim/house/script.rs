@@ -198,7 +198,7 @@ impl Script {
             payments.push(payment);
         }
         let earlier = self.sessions.last().map_or(&[][..], |session| &session.payments);
-        for original in earlier.choose_multiple(rng, 2) {
+        for original in earlier.choose_multiple(rng, 2).filter(|payment| payment.returns.is_none()) {
             // Two returns of one payment differ only in their ids.
             for at in 0..rng.random_range(0..3) {
                 payments.push(Payment {

@@ -354,6 +354,8 @@ impl<'a> Player<'a> {
             journal: journal.clone(),
             out: self.folder.join("outbox"),
             begins: true,
+            // Nobody can tell whom the payload of a shared entry is about.
+            without_originals: legs == Legs::Shared,
             ..Default::default()
         };
         Box::pin(deliver::deliver(self.context, &order)).await.and_then(|it| it.ended).map_err(failed)?;
