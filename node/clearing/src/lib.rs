@@ -8,6 +8,7 @@
 
 pub mod amounts;
 mod context;
+pub mod conversion;
 #[allow(missing_docs)]
 pub mod deliver;
 #[allow(missing_docs)]

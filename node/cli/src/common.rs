@@ -22,6 +22,7 @@ pub(crate) mod moments;
 pub mod offload_args;
 pub(crate) mod once;
 pub mod output;
+pub(crate) mod questions;
 pub(crate) mod replicas;
 pub(crate) mod retries;
 pub mod sample;

@@ -1,5 +1,6 @@
 ---
-# Installs another package, and restarts the nodes one by one. It changes no settings, and does not raise the level.
+# Installs another package, and restarts the nodes one by one. It changes no settings, and does not raise the level: that is a run of its own,
+# so that one can go back until then.
 - name: Check the machines
   ansible.builtin.import_playbook: check.yml
   vars:
@@ -38,6 +39,16 @@
       ansible.builtin.import_role:
         name: tercet
         tasks_from: start
+
+- name: List what the raise will ask
+  hosts: tercet_nodes
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: List the questions
+      ansible.builtin.import_role:
+        name: tercet
+        tasks_from: questions
 
 - name: Upgrade the nodes one by one
   hosts: tercet_nodes

@@ -3,6 +3,7 @@
 mod check;
 mod create;
 mod currencies;
+mod decide;
 mod dry_run;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -32,8 +33,10 @@ pub(crate) enum JournalCommand {
     Create(create::CreateArgs),
     /// Adds a currency to a journal, raises its class, or sets the time-out of its holds
     Amend(AmendArgs),
-    /// Lists what keeps a journal from being a production journal, with the commands that mend it
+    /// Says whether a journal has every rule, and lists what its conversion asks
     Check(check::CheckArgs),
+    /// Records how a journal of an earlier release is to be converted
+    Decide(decide::DecideArgs),
     /// Lists all journals
     List(ListArgs),
     /// Shows one journal
@@ -153,6 +156,7 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
     match command {
         JournalCommand::Create(args) => create::create(args).await,
         JournalCommand::Check(args) => check::check(args).await,
+        JournalCommand::Decide(args) => decide::decide(args).await,
         JournalCommand::Amend(args) => {
             let asked = args.currencies.clone();
             Box::pin(amend(args)).await.map_err(|failure| currencies::explained(failure, &asked))?;

@@ -20,6 +20,8 @@ tercet_renew_days: 45
 # Who runs the playbooks, and where that key is kept. The access table must make this person an operator.
 tercet_operator: human/ops.1
 tercet_operator_certs: "{{ tercet_dir }}/certs/operator"
+# With these, upgrade.yml lists what must be decided before the raise. They need the role monitor or operator, and must read every journal.
+tercet_reader_certs: "{{ tercet_operator_certs }}"
 
 # More flags of `tercet serve`, such as --key-file, and more variables, such as those of an S3 store.
 tercet_options: ""
