@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 pub use tercet_ledger::conversion::{Choice, LEVEL, Question};
 use tercet_ledger::conversion::{is_pending, questions, would_get_floor};
+use tercet_ledger::records::is_waiver_key;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
@@ -15,6 +16,9 @@ use crate::amounts::minor_units;
 use crate::context::Journals;
 use crate::failure::Failure;
 use crate::{geo, once};
+
+/// Maximum number of decisions about one question that [`question_of`] recognises.
+const DECISIONS_MAX: u32 = 100;
 
 /// An account that the conversion would give the floor 0 in a currency.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,6 +116,18 @@ fn floorless(
     }
     found.sort_by_key(|it| it.balance >= it.held_debits);
     Ok(found)
+}
+
+/// The question that an entry decides. None: it is no decision.
+#[must_use]
+pub fn question_of(entry: &v1::Entry) -> Option<Question> {
+    if entry.kind() != v1::entry::Kind::Note || !is_waiver_key(&entry.key) {
+        return None;
+    }
+    let is_its = |choice: &Choice| (1..=DECISIONS_MAX).any(|number| choice.key(number) == entry.key);
+    [Question::Rules, Question::Floors, Question::Class]
+        .into_iter()
+        .find(|it| it.choices().iter().any(is_its))
 }
 
 /// The decision that holds about a question, and its number.

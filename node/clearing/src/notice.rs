@@ -89,6 +89,7 @@ notices! {
     UnprovenDigits "unproven-digits" "All amounts are proven in minor units. The pack of the date that added the currency proves where its decimal point stands.",
 
     // The cluster, security, storage and recovery.
+    NotSaved "not-saved" "The lost access table is printed instead, and the salvage stays unfinished until it is applied or left out.",
     OutOfScope "out-of-scope" "It names what this run was not given to read. The verdict is only about the rest.",
     DamageBypassed "damage-bypassed" "A damaged copy is passed over or written again. If a record that is needed has no other copy, the command fails.",
     Tampering "tampering" "It says more about damage for which the command exits with 5.",

@@ -34,7 +34,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::{counted, notice};
+use crate::common::output::{counted, notice, printable};
 use crate::recovery::abandoned::{data_dirs_in, login_name, parse_reason};
 use crate::recovery::certificate::record_in;
 
@@ -56,8 +56,8 @@ The exit code is 0 when nothing can be missing any more, and 6 otherwise. `terce
 Without --book, it only lists the entries, one on each line. `evidence` says whether the client can have a receipt: acknowledged, possible,
 not_acknowledged, or refused. `now` says what an append would find: new, present (sent again meanwhile), conflict, date_closed, no_journal, or
 import_again (only `tercet import` may send it). Settlements and seals get no lines. The commands that repeat them go to standard error, and
-so do the sums and what is LOST: what no source can read. The exit code is 6 if an entry has or would get another outcome than it had, if the
-backup of --from is damaged, or, without --certificate, if nothing was read of a history that is not salvaged.")]
+so do the sums and what is LOST: what no source can read. The exit code is 6 if an entry has or would get another outcome than it had, if a
+request would be booked in part, if a source is damaged, cut short or not read, or, without --certificate, if nothing was read of a history that is not salvaged.")]
 pub(crate) struct SalvageArgs {
     /// Old data directories, or folders that hold them
     #[arg(value_name = "DIR", required_unless_present = "from")]
@@ -125,7 +125,15 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     let mut salvage = Salvage::new(&client, &order, &all)?;
     let given =
         Given { folders: &args.dirs, from: &args.from, keys: &keys, scratch: args.scratch.as_deref() };
-    let backed_up = given.offer(&all, &mut salvage).await?;
+    let (backed_up, uncompared) = given.offer(&all, &mut salvage).await?;
+    uncompared.iter().for_each(|why| notice(&printable(&format!("NOT READ: {why}"))));
+    let all_compared = || match uncompared.len() as u64 {
+        0 => Ok(()),
+        count => Err(Failure::new(
+            Exit::InPart,
+            format!("{} not compared with the closed histories", counted(count, "source is", "sources are")),
+        )),
+    };
     let opened = given.load(backed_up, &backups, &all, &mut salvage).await?;
     let unreadable = &opened.unreadable;
     if let Some(newest) =
@@ -141,7 +149,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
         }
     }
     if !args.book {
-        return list(&args, &all, &mut salvage, &opened).await;
+        return list(&args, &all, &mut salvage, &opened).await.and_then(|()| all_compared());
     }
     let unfinished = salvage.book(&opened, unreadable, &mut Printer::new(args.json)).await?;
     if unfinished > 0 {
@@ -151,6 +159,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
             format!("{count} not salvaged yet; `tercet recovery status` names the next command"),
         ));
     }
+    all_compared()?;
     if salvage.chosen().is_empty() {
         notice("nothing is left to salvage; --history ID reads a closed history again");
     }

@@ -1,10 +1,11 @@
 //! Books the lost entries of one epoch that need no decision, request by request.
 //!
 //! Invariants: every request is all or nothing, so a refusal uses up no key; a session or date is not ended before its lost entries are
-//! decided; the result comes from a pass that has booked nothing, and so from what the cluster holds.
+//! decided; the decisions about a conversion are booked last and together, because the leader acts on them at once; the result comes from a pass that has booked nothing, and so from what the cluster holds.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
+use tercet_clearing::conversion::{LEVEL, question_of};
 use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::{Reason, Retry};
@@ -14,7 +15,7 @@ use tercet_proto::v1::salvage_report::Pending;
 use tercet_replica::succession::salvage::{Evidence, History};
 
 use super::decide::{Action, Decisions, ask, name_of};
-use super::outcome::{Judge, sets_timeout};
+use super::outcome::{Judge, all_rules, sets_timeout};
 use super::output::Output;
 use super::present::Listed;
 use super::repeat::is_repeated;
@@ -41,8 +42,10 @@ struct Pass<'a> {
     incomplete: HashSet<String>,
     /// The journals in which the end of a session or date is not booked. Later entries would land in the wrong session.
     halted: HashSet<String>,
-    /// The journals in which a change of the time-out is not decided. Later holds might never time out.
-    lacking_timeout: HashSet<String>,
+    /// The journals in which an amendment is not decided, and what it is. Later holds might never time out, or later limits replace others.
+    unamended: HashMap<String, &'static str>,
+    /// The decisions about conversions that are put off, by journal. None: they are not put off.
+    put_off: Option<BTreeMap<String, Vec<v1::Entry>>>,
 }
 
 impl Pass<'_> {
@@ -56,6 +59,16 @@ impl Pass<'_> {
         let (name, ends_session) =
             (first.salvaged.journal.clone(), matches!(first.entry.kind(), Kind::Cutoff | Kind::Session));
         let mut actions = self.decisions.of_request(&request);
+        let decisions = actions.iter().map_while(|action| match action {
+            Action::Book(entry) if question_of(entry).is_some() => Some((**entry).clone()),
+            _ => None,
+        });
+        let decisions: Vec<v1::Entry> = decisions.collect();
+        let is_decision = decisions.len() == actions.len();
+        if let Some(put_off) = self.put_off.as_mut().filter(|_| is_decision) {
+            put_off.entry(name).or_default().extend(decisions);
+            return Ok(());
+        }
         let is_due = |action: &Action| matches!(action, Action::Book(_));
         if let Some(at) = actions.iter().position(is_due) {
             let has_sessions = journal.is_some_and(|journal| journal.days() == v1::DaysRule::Sessions);
@@ -64,11 +77,8 @@ impl Pass<'_> {
                     at,
                     Action::Wait("the entries of an earlier session have to be decided first".to_owned()),
                 ))
-            } else if self.lacking_timeout.contains(&name) {
-                Some((
-                    at,
-                    Action::Wait("an earlier change of the time-out has to be decided first".to_owned()),
-                ))
+            } else if let Some(what) = self.unamended.get(&name) {
+                Some((at, Action::Wait(format!("{what} has to be decided first"))))
             } else if has_sessions
                 && let Some(moved) = self.changed_settlement(&request, &actions, judge).await?
             {
@@ -109,7 +119,13 @@ impl Pass<'_> {
             if !is_repeated(&line.old.entry) {
                 self.incomplete.insert(name.clone());
                 self.halted.extend(ends_session.then(|| name.clone()));
-                self.lacking_timeout.extend(sets_timeout(&line.old.entry).then(|| name.clone()));
+                if sets_timeout(&line.old.entry) {
+                    self.unamended.insert(name.clone(), "an earlier change of the time-out");
+                } else if all_rules(&line.old.entry).is_some()
+                    && journal.is_some_and(|it| it.all_rules_from == 0)
+                {
+                    self.unamended.insert(name.clone(), "the conversion of its journal");
+                }
                 line.withhold(&pending.why);
                 self.tally.lines.push(line.written(entries)?.1);
             }
@@ -195,33 +211,44 @@ impl Pass<'_> {
     }
 }
 
-/// Creates the journals that only the lost history has.
+/// Creates the journals that only the lost history has, with the rules that they began with.
 async fn create_journals(
     client: &dyn Control,
     groups: &[History<'_>],
     tally: &mut Tally,
 ) -> Result<(), Error> {
-    let present = client.journals().await?;
+    let (present, topology) = (client.journals().await?, client.topology().await?);
     for (lost, shared) in groups.iter().flat_map(History::journals) {
         let journal = lost.to_proto(lost.head(), lost.created_index());
         if shared > 0 || present.iter().any(|known| known.name == journal.name) {
             continue;
         }
-        let v1::Journal { name, default_class, accounts, late, days, plain_names, production, .. } = journal;
-        let accounts = if production { v1::AccountsRule::DeclaredForProduction.into() } else { accounts };
-        let currencies = lost.settings().currencies.iter().map(|currency| currency.to_proto()).collect();
-        let business_date = lost.settings().business_date.to_string();
+        let (settings, is_converted) = (lost.settings(), journal.all_rules_from > 0);
+        let is_new = journal.all_rules_from == 1 && settings.rules.declared_accounts;
+        if is_new && topology.level < LEVEL.into() {
+            // Its entries wait for the raise, which is lost, too.
+            continue;
+        }
+        // Outside a recovery a node makes only journals with every rule. What those refuse needs a decision.
+        let salvaged = !is_new && !topology.open_recovery.is_empty();
+        let production = salvaged && journal.production_from == 1 && journal.all_rules_from != 1;
+        let accounts = match (production, salvaged && !settings.rules.declared_accounts) {
+            (true, _) => v1::AccountsRule::DeclaredForProduction,
+            (false, true) => v1::AccountsRule::Free,
+            (false, false) => v1::AccountsRule::Declared,
+        };
+        let days = if settings.rules.has_sessions { v1::DaysRule::Sessions } else { v1::DaysRule::Labels };
         let request = v1::CreateJournalRequest {
-            name,
-            currencies,
-            default_class,
-            business_date,
-            accounts,
-            late,
-            days,
-            plain_names,
+            name: journal.name,
+            currencies: settings.currencies.iter().map(|currency| currency.to_proto()).collect(),
+            default_class: settings.class.into(),
+            business_date: settings.business_date.to_string(),
+            accounts: accounts.into(),
+            late: journal.late,
+            days: days.into(),
+            plain_names: journal.plain_names && !is_converted,
             production,
-            salvaged: false,
+            salvaged,
         };
         tally.created.push(client.create_journal(request).await?.name);
     }
@@ -239,6 +266,7 @@ pub(super) async fn book(
     if !decisions.is_dropped {
         create_journals(client, groups, total).await?;
     }
+    let mut puts_off = true;
     loop {
         let mut pass = Pass {
             client,
@@ -247,7 +275,8 @@ pub(super) async fn book(
             tally: Tally::default(),
             incomplete: HashSet::new(),
             halted: HashSet::new(),
-            lacking_timeout: HashSet::new(),
+            unamended: HashMap::new(),
+            put_off: puts_off.then(BTreeMap::new),
         };
         survey(client, groups, &Listed::new(), async |request, journal, judge| {
             pass.take(request, journal.map(|journal| &journal.settings), judge).await
@@ -255,7 +284,17 @@ pub(super) async fn book(
         .await?;
         let Tally { booked, present, left, undecided, waiting, lines, .. } = pass.tally;
         total.booked += booked;
-        if booked == 0 {
+        let put_off = pass.put_off.unwrap_or_default();
+        if booked == 0 && !put_off.is_empty() {
+            puts_off = false;
+            for (journal, entries) in put_off {
+                // The next pass meets a failure again, and reports it with its entry.
+                let response =
+                    client.append(v1::AppendRequest { journal, entries, ..Default::default() }).await;
+                let receipts = response.map(|response| response.receipts).unwrap_or_default();
+                total.booked += receipts.iter().filter(|receipt| !receipt.replayed).count() as u64;
+            }
+        } else if booked == 0 {
             total.present += present;
             total.left.extend(left);
             total.undecided.extend(undecided);

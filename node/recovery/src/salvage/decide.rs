@@ -5,6 +5,7 @@
 
 use std::collections::HashSet;
 
+use tercet_clearing::conversion::question_of;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Left;
@@ -122,7 +123,7 @@ impl Decisions {
         actions
     }
 
-    fn of_line(&self, Line { old, verdict, is_production, .. }: &Line) -> Action {
+    fn of_line(&self, Line { old, verdict, .. }: &Line) -> Action {
         let is_accepted = self.accepts(old);
         match old.salvaged.evidence {
             Evidence::Refused if verdict.outcomes.is_none() => return Action::Ignore,
@@ -155,7 +156,7 @@ impl Decisions {
             return ask(old, why, "");
         }
         let mut repeats = Repeats::default();
-        repeats.add(&old.salvaged.journal, &old.entry, *is_production);
+        repeats.add(&old.salvaged.journal, &old.entry);
         if let Some(repeat) = repeats.iter().next() {
             let (why, command) = (
                 verdict.why.iter().fold(repeat.advice.clone(), |advice, why| format!("{advice}; {why}")),
@@ -176,7 +177,9 @@ impl Decisions {
                 old.entry.business_date
             ),
             (.., Now::ImportAgain) => "only `tercet import` may send it: import its file again".to_owned(),
-            (.., Now::NoJournal) => "its journal does not exist".to_owned(),
+            (.., Now::NoJournal) => {
+                "its journal does not exist. One that was made at level 6 is created again after the raise to that level".to_owned()
+            }
             _ => "its key belongs to a different entry now".to_owned(),
         };
         let now = verdict.outcomes.as_ref().and_then(|outcomes| outcomes.now.as_ref());
@@ -185,6 +188,8 @@ impl Decisions {
                 return ask(old, &why, "");
             }
             (Some(entry), _) => (entry, Some("--accept")),
+            // The date of a decision means nothing.
+            (_, Some(entry)) if entry.key == old.entry.key && question_of(entry).is_some() => (entry, None),
             (_, Some(entry)) => (entry, (!self.rebook).then_some("--rebook")),
             _ if verdict.now == Now::New => (&old.entry, None),
             _ => return ask(old, &why, ""),

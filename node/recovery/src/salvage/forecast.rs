@@ -2,13 +2,17 @@
 //!
 //! Invariants: a refusal is predicted only if it is certain; a request that is refused changes nothing.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
+use tercet_ledger::floors::DefaultFloors;
+use tercet_proto::limits::NO_CEILING;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
+
+use super::outcome::all_rules;
 
 /// The range in which a balance can end, depending on what becomes of its holds.
 #[derive(Debug, Clone, Copy, Default)]
@@ -20,29 +24,38 @@ struct Range {
 #[derive(Debug, Clone, Default)]
 struct Account {
     is_declared: bool,
-    is_position: bool,
-    status: Status,
-    limits: HashMap<String, v1::Limit>,
+    /// What its declarations add up to.
+    rule: v1::AccountRule,
     balances: HashMap<String, Range>,
 }
 
 impl Account {
-    fn declare(&mut self, rule: &v1::AccountRule) {
+    fn declare(&mut self, rule: &v1::AccountRule, floors: DefaultFloors) {
         self.is_declared = true;
-        self.is_position |= rule.role() == Role::Position;
-        if rule.status() != Status::Unspecified {
-            self.status = rule.status();
+        if rule.role() != Role::Unspecified {
+            (self.rule.role, self.rule.account) = (rule.role, rule.account.clone());
+            self.rule.participant.clone_from(&rule.participant);
         }
-        self.limits.extend(rule.limits.iter().map(|limit| (limit.currency.clone(), limit.clone())));
+        if rule.status() != Status::Unspecified {
+            self.rule.status = rule.status;
+        }
+        for limit in &rule.limits {
+            let before = self.rule.limits.extract_if(.., |it| it.currency == limit.currency).last();
+            // With every rule, an absent floor or ceiling stays as it is.
+            let kept = before.filter(|_| floors == DefaultFloors::All).unwrap_or_default();
+            let (floor, ceiling) = (limit.floor.or(kept.floor), limit.ceiling.or(kept.ceiling));
+            self.rule.limits.push(v1::Limit { currency: limit.currency.clone(), floor, ceiling });
+        }
     }
 
-    fn floor(&self, currency: &str, default_floor: Option<i64>) -> Option<i64> {
-        self.limits.get(currency).and_then(|limit| limit.floor).or(default_floor.filter(|_| self.is_position))
+    fn ceiling(&self, currency: &str) -> Option<i64> {
+        let limit = self.rule.limits.iter().find(|limit| limit.currency == currency)?;
+        limit.ceiling.filter(|ceiling| *ceiling != NO_CEILING)
     }
 
     fn refuses(&self, side: Side) -> bool {
         matches!(
-            (self.status, side),
+            (self.rule.status(), side),
             (Status::Frozen | Status::Closed, _)
                 | (Status::NoDebit, Side::Debit)
                 | (Status::NoCredit, Side::Credit)
@@ -64,9 +77,8 @@ pub(super) struct Forecast {
     holds: HashMap<String, Vec<v1::Posting>>,
     /// Whether the journal refuses accounts that are not declared.
     pub(super) needs_declarations: bool,
-    /// The floor of a POSITION account that has none of its own.
-    pub(super) default_floor: Option<i64>,
-    /// A settlement, a cut-off or the undoing of a conflict frees an unknown amount, so limits are no longer predicted.
+    pub(super) floors: DefaultFloors,
+    /// A settlement, a cut-off, a conversion or the undoing of a conflict frees an unknown amount, so limits are no longer predicted.
     pub(super) ignores_limits: bool,
 }
 
@@ -78,13 +90,15 @@ impl Forecast {
     /// Adds an account as the journal has it now.
     pub(super) fn add(&mut self, name: &str, rule: Option<&v1::AccountRule>, balances: &[v1::Balance]) {
         let account = self.accounts.entry(name.to_owned()).or_default();
-        rule.into_iter().for_each(|rule| account.declare(rule));
+        rule.into_iter().for_each(|rule| account.declare(rule, self.floors));
+        // The conversion counts an account with postings as declared.
+        account.is_declared |= !balances.is_empty();
         for balance in balances {
             // An empty field is a zero.
             let [net, debits, credits] = [&balance.balance, &balance.held_debits, &balance.held_credits]
                 .map(|text| text.parse::<i128>().unwrap_or(0));
             // Under session caps, less is available than the balance shows.
-            let floor = account.floor(&balance.currency, self.default_floor);
+            let floor = self.floors.floor(&account.rule, &balance.currency);
             let capped = floor
                 .zip(balance.available.parse::<i128>().ok())
                 .map(|(floor, available)| i128::from(floor) + available);
@@ -110,7 +124,13 @@ impl Forecast {
                     .or_insert_with(|| self.accounts.get(name).cloned().unwrap_or_default());
             }
             if let Some(Body::Account(rule)) = &entry.body {
-                changed.entry(rule.account.clone()).or_default().declare(rule);
+                changed.entry(rule.account.clone()).or_default().declare(rule, self.floors);
+            }
+            if let Some(currency) = unfunded_currency(&changed, entry) {
+                return Err((
+                    at,
+                    format!("it moves a wallet, and its POSITION postings do not net to zero in {currency}"),
+                ));
             }
             for posting in &entry.postings {
                 let (account, name) =
@@ -121,7 +141,10 @@ impl Forecast {
                 if account.refuses(posting.side()) {
                     return Err((
                         at,
-                        format!("the account {name} has the status {} now", account.status.as_str_name()),
+                        format!(
+                            "the account {name} has the status {} now",
+                            account.rule.status().as_str_name()
+                        ),
                     ));
                 }
                 if !moved.iter().any(|(_, other, _)| {
@@ -154,11 +177,11 @@ impl Forecast {
             }
             if !has_net_limits || at + 1 == request.len() {
                 let beyond = moved.drain(..).find_map(|(at, posting, before)| {
-                    Some((at, beyond_limit(&changed, posting, before, self.default_floor)?))
+                    Some((at, beyond_limit(&changed, posting, before, self.floors)?))
                 });
                 beyond.filter(|_| !self.ignores_limits).map_or(Ok(()), Err)?;
             }
-            self.ignores_limits |= entry.kind() == Kind::Cutoff;
+            self.ignores_limits |= entry.kind() == Kind::Cutoff || all_rules(entry).is_some();
             self.holds
                 .extend((entry.kind() == Kind::Hold).then(|| (entry.key.clone(), entry.postings.clone())));
         }
@@ -167,23 +190,38 @@ impl Forecast {
     }
 }
 
+/// The currency in which a payment or a hold moves a wallet and a bank's position, and no other bank funds that.
+fn unfunded_currency<'e>(accounts: &HashMap<String, Account>, entry: &'e v1::Entry) -> Option<&'e str> {
+    let with_role = |role: Role| {
+        entry
+            .postings
+            .iter()
+            .filter(move |it| accounts.get(&it.account).is_some_and(|it| it.rule.role() == role))
+    };
+    with_role(Role::Customer).next().filter(|_| matches!(entry.kind(), Kind::Payment | Kind::Hold))?;
+    let mut nets = BTreeMap::<&str, i128>::new();
+    for posting in with_role(Role::Position) {
+        let sign = if posting.side() == Side::Debit { -1 } else { 1 };
+        *nets.entry(&posting.currency).or_default() += sign * i128::from(posting.amount);
+    }
+    nets.into_iter().find(|(_, net)| *net != 0).map(|(currency, _)| currency)
+}
+
 /// A balance that moves away from a limit is never refused for it.
 fn beyond_limit(
     accounts: &HashMap<String, Account>,
     posting: &v1::Posting,
     before: Range,
-    default_floor: Option<i64>,
+    floors: DefaultFloors,
 ) -> Option<String> {
     let account = accounts.get(&posting.account)?;
     let after = account.balances.get(&posting.currency)?;
-    let under = account
-        .floor(&posting.currency, default_floor)
+    let under = floors
+        .floor(&account.rule, &posting.currency)
         .filter(|_| after.lowest < before.lowest)
         .map(|floor| i128::from(floor) - after.lowest);
     let over = account
-        .limits
-        .get(&posting.currency)
-        .and_then(|limit| limit.ceiling)
+        .ceiling(&posting.currency)
         .filter(|_| after.highest > before.highest)
         .map(|ceiling| after.highest - i128::from(ceiling));
     let by = under.max(over).filter(|by| *by > 0)?;
@@ -192,4 +230,54 @@ fn beyond_limit(
         quote(&posting.account),
         posting.currency
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_proto::limits::NO_FLOOR;
+
+    use super::*;
+
+    fn declaration(account: &str, role: Role, floor: Option<i64>, ceiling: Option<i64>) -> v1::Entry {
+        let limits = vec![v1::Limit { currency: "CNY".into(), floor, ceiling }];
+        let rule =
+            v1::AccountRule { account: account.into(), role: role.into(), limits, ..Default::default() };
+        v1::Entry {
+            kind: Kind::Account.into(),
+            body: Some(Body::Account(Box::new(rule))),
+            ..Default::default()
+        }
+    }
+
+    fn payment(from: &str, to: &str) -> v1::Entry {
+        let postings = [(from, Side::Debit), (to, Side::Credit)].map(|(account, side)| v1::Posting {
+            account: account.into(),
+            side: side.into(),
+            amount: 10,
+            currency: "CNY".into(),
+        });
+        v1::Entry { kind: Kind::Payment.into(), postings: postings.to_vec(), ..Default::default() }
+    }
+
+    #[test]
+    fn with_every_rule_floors_are_zero_limits_stay_and_wallets_are_funded() {
+        let mut forecast = Forecast { floors: DefaultFloors::All, ..Forecast::default() };
+        for (entry, refusal) in [
+            (declaration("fund", Role::Internal, None, None), ""),
+            (declaration("cash", Role::Internal, Some(NO_FLOOR), None), ""),
+            (declaration("bank", Role::Position, Some(-100), None), ""),
+            (declaration("wallet", Role::Customer, None, Some(10)), ""),
+            (payment("fund", "cash"), "would exceed its limit by 10"),
+            (declaration("cash", Role::Unspecified, None, Some(5)), ""),
+            (payment("cash", "wallet"), ""),
+            (declaration("wallet", Role::Unspecified, Some(0), None), ""),
+            (payment("cash", "wallet"), "would exceed its limit by 10"),
+            (declaration("wallet", Role::Unspecified, None, Some(NO_CEILING)), ""),
+            (payment("cash", "wallet"), ""),
+            (payment("wallet", "bank"), "do not net to zero in CNY"),
+        ] {
+            let why = forecast.book(&[(&entry, &[])], false).err().unwrap_or_default().1;
+            assert!(why.contains(refusal) && why.is_empty() == refusal.is_empty(), "{entry:?}: {why}");
+        }
+    }
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use futures::{StreamExt, stream};
+use tercet_ledger::floors::DefaultFloors;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_replica::succession::salvage::Evidence;
@@ -100,6 +101,11 @@ impl Prediction {
     }
 
     fn judge(&mut self, request: &mut [Line]) {
+        // Only a person's word books an entry that may be there already.
+        for line in request.iter_mut().filter(|line| line.is_new() && line.verdict.doubtful.is_some()) {
+            line.verdict = Verdict::conflict(&line.old, line.verdict.why.take().unwrap_or_default(), None);
+            self.withheld.insert(line.old.entry.key.clone(), false);
+        }
         let conditional =
             request.iter().filter(|line| line.verdict.now == Now::New && line.old.salvaged.had_conditions);
         self.withheld.extend(conditional.map(|line| (line.old.entry.key.clone(), false)));
@@ -148,11 +154,9 @@ pub(super) async fn list(
     for (number, epoch) in (1..).zip(epochs) {
         let (mut booked, decisions) = (Listed::new(), decided(epoch.source.owner));
         survey(client, &epoch.groups, &listed, async |mut request, journal, judge| {
-            for Line { old, verdict, is_production, .. } in
-                request.extract_if(.., |line| is_repeated(&line.old.entry))
-            {
+            for Line { old, verdict, .. } in request.extract_if(.., |line| is_repeated(&line.old.entry)) {
                 if old.salvaged.evidence != Evidence::Refused && verdict.now != Now::Present {
-                    repeats.add(&old.salvaged.journal, &old.entry, is_production);
+                    repeats.add(&old.salvaged.journal, &old.entry);
                 }
             }
             for Line { old, verdict, .. } in &mut request {
@@ -170,8 +174,9 @@ pub(super) async fn list(
             if let Some(present) = journal {
                 let journal = &present.settings;
                 let prediction = predictions.entry(journal.name.clone()).or_default();
-                prediction.forecast.needs_declarations = journal.accounts() == v1::AccountsRule::Declared;
-                prediction.forecast.default_floor = journal.production.then_some(0);
+                prediction.forecast.floors = DefaultFloors::of_journal(journal);
+                prediction.forecast.needs_declarations =
+                    journal.accounts() == v1::AccountsRule::Declared || journal.all_rules_from > 0;
                 prediction.forecast.ignores_limits |=
                     judge.has_settlements(&journal.name) || present.has_booked_a_refusal();
                 prediction.read_accounts(client, &journal.name, &request).await?;

@@ -5,6 +5,7 @@
 //!
 //! Invariant: an attempt is offered only if refused entries have all those before it, so at most one is ever booked.
 
+mod conversion;
 mod doubts;
 mod timeouts;
 
@@ -20,6 +21,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
 use tercet_replica::succession::salvage::Evidence;
 
+pub(super) use self::conversion::all_rules;
 use self::timeouts::LostHolds;
 pub(super) use self::timeouts::{is_timeout, sets_timeout};
 use crate::salvaged::now::{Dates, Now, has_import_suffix, now};
@@ -66,7 +68,7 @@ pub(super) struct Holders {
     /// What is left of that entry, if it is an open hold that others have posted.
     pub(super) left_of_hold: Vec<v1::Posting>,
     /// The booked entries that only the new history has, and that have its target, one of its references, or its account, or
-    /// that set the time-out of holds as it does.
+    /// that set the time-out of holds or convert the journal as it does.
     pub(super) others: Vec<v1::StoredEntry>,
     /// Some entries of the new history lie in a hole, so `others` may be incomplete.
     pub(super) may_lack_others: bool,
@@ -75,6 +77,9 @@ pub(super) struct Holders {
     /// It settles a session that holds other payments now than it did then.
     pub(super) has_other_positions: bool,
     pub(super) has_unique_references: bool,
+    pub(super) has_all_rules: bool,
+    /// The journal has class geo.
+    pub(super) is_geo: bool,
     /// The banks that either history has declared.
     pub(super) banks: Arc<Banks>,
 }
@@ -298,8 +303,12 @@ impl Judge {
         if is_timeout(entry) {
             return self.holds.get(&salvaged.journal)?.review_timeout(old, holders, verdict);
         }
-        let mut verdict = timeouts::review_amendment(old, holders, verdict);
-        if tercet_ledger::records::is_waiver_key(&entry.key) && has_same_content == Some(false) {
+        let verdict = timeouts::review_amendment(old, holders, verdict);
+        let mut verdict = conversion::review_conversion(old, holders, verdict);
+        if tercet_ledger::records::is_waiver_key(&entry.key)
+            && has_same_content == Some(false)
+            && !verdict.is_moot
+        {
             verdict = verdict.moot("the same doubt has been waived again");
         }
         let is_there = has_same_content == Some(true) && own.is_some_and(|own| own.refused.is_none());

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_clearing::Journals;
+use tercet_clearing::conversion::question_of;
 use tercet_clearing::house::house_name;
 use tercet_clearing::participants::Banks;
 use tercet_ledger::payment::is_given;
@@ -21,7 +22,8 @@ use tercet_proto::v1::{Consistency, DaysRule, LateRule};
 use tercet_proto::views::NodeView;
 
 use super::outcome::{
-    Holders, Old, REBOOKED, attempt_keys, is_imported, is_timeout, sets_timeout, stands_for, transaction_of,
+    Holders, Old, REBOOKED, all_rules, attempt_keys, is_imported, is_timeout, sets_timeout, stands_for,
+    transaction_of,
 };
 use crate::control::{Control, is_damage, open_late_session};
 use crate::error::Error;
@@ -49,6 +51,7 @@ enum Topic {
     Reference(String),
     Account(String),
     HoldTimeout,
+    Conversion,
 }
 
 fn topics(entry: &v1::Entry) -> impl Iterator<Item = Topic> {
@@ -60,6 +63,8 @@ fn topics(entry: &v1::Entry) -> impl Iterator<Item = Topic> {
     let references = references.chain(return_id).filter(|id| is_given(id)).cloned().map(Topic::Reference);
     let setting = if let Some(Body::Account(rule)) = &entry.body {
         Some(Topic::Account(rule.account.clone()))
+    } else if all_rules(entry).is_some() || question_of(entry).is_some() {
+        Some(Topic::Conversion)
     } else {
         sets_timeout(entry).then_some(Topic::HoldTimeout)
     };
@@ -294,6 +299,8 @@ impl<'a> Present<'a> {
             rebooked: rebooked(&entry.key).cloned().collect(),
             may_lack_others: journal.has_holes,
             has_unique_references: journal.settings.unique_references_from > 0,
+            has_all_rules: journal.settings.all_rules_from > 0,
+            is_geo: journal.settings.default_class() == v1::DurabilityClass::Geo,
             banks: Arc::clone(&journal.banks),
             ..Holders::default()
         };

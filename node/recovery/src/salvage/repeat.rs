@@ -11,7 +11,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::settlement::Stage;
 
-/// A production journal refuses a seal while the recovery is open, and the recovery stays open until the lost seal is repeated.
+/// A seal is refused while the recovery is open, and the recovery stays open until the lost seal is repeated.
 const DURING_RECOVERY: &str = " --anyway=open-recovery --reason 'repeats a seal of the lost history'";
 
 /// A command to repeat.
@@ -50,7 +50,7 @@ fn flag(name: &str, text: &str) -> String {
 
 impl Repeats {
     /// Notes a lost entry. Of several for the same step, the first counts: it is the most certain.
-    pub(super) fn add(&mut self, journal: &str, entry: &v1::Entry, is_production: bool) {
+    pub(super) fn add(&mut self, journal: &str, entry: &v1::Entry) {
         let (turn, command, advice) = match &entry.body {
             Some(Body::Settlement(lost)) => {
                 let (session, currency) = (lost.session, &lost.currency);
@@ -97,11 +97,7 @@ impl Repeats {
             }
             Some(Body::DaySeal(lost)) => (
                 Turn::Seal(lost.date.clone()),
-                format!(
-                    "tercet day seal {} --journal {journal}{}",
-                    lost.date,
-                    if is_production { DURING_RECOVERY } else { "" }
-                ),
+                format!("tercet day seal {} --journal {journal}{DURING_RECOVERY}", lost.date),
                 format!(
                     "The seal with day hash {} is lost. If entries of that date were lost, too, restore them first; the hash \
                      will differ, and whoever has the old one must be told",
@@ -128,22 +124,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seal_of_a_production_journal_overrides_the_open_recovery() {
-        let seal = v1::DaySeal { date: "2026-01-05".into(), ..Default::default() };
-        let mut repeats = Repeats::default();
-        repeats.add(
-            "j",
-            &v1::Entry { body: Some(Body::DaySeal(Box::new(seal))), ..Default::default() },
-            true,
-        );
-        let command = &repeats.iter().next().unwrap().command;
-        assert!(
-            command.starts_with("tercet day seal 2026-01-05 --journal j --anyway=open-recovery --reason '"),
-            "{command}"
-        );
-    }
-
-    #[test]
     fn each_lost_step_is_one_command_in_its_order() {
         let settlement = |session, stage: Stage, reference: &str| {
             let (currency, reference) = ("CNY".into(), reference.into());
@@ -162,7 +142,7 @@ mod tests {
         ] {
             let entry = v1::Entry { body: Some(body), ..Default::default() };
             assert!(is_repeated(&entry));
-            repeats.add("j", &entry, false);
+            repeats.add("j", &entry);
         }
         assert_eq!(
             repeats.iter().map(|repeat| repeat.command.as_str()).collect::<Vec<_>>(),
@@ -172,7 +152,7 @@ mod tests {
                 r"tercet settle final 2 --journal j --currency CNY --reference='it'\''s $x' --expect DIR",
                 "tercet settle retract 3 --journal j --currency CNY --reference early",
                 "tercet settle final 3 --journal j --currency CNY --reference R-3 --expect DIR",
-                "tercet day seal 2026-01-05 --journal j",
+                "tercet day seal 2026-01-05 --journal j --anyway=open-recovery --reason 'repeats a seal of the lost history'",
             ]
         );
         assert!(!is_repeated(&v1::Entry {

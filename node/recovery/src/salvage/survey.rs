@@ -26,8 +26,6 @@ pub(super) struct Line {
     pub(super) verdict: Verdict,
     /// The postings of the entry that it links to, if the journal has that.
     pub(super) target_postings: Vec<v1::Posting>,
-    /// Whether its journal is a production journal, or becomes one again by the salvage.
-    pub(super) is_production: bool,
 }
 
 impl Line {
@@ -104,10 +102,6 @@ pub(super) async fn survey(
         }
         Ok::<_, Error>((old, holders))
     };
-    let lost_production: BTreeSet<String> = journals()
-        .filter(|(journal, _)| journal.is_production())
-        .map(|(journal, _)| journal.name().to_string())
-        .collect();
     let journal_of = |line: &Line| present.journals.get(&line.old.salvaged.journal);
     let (mut entries, mut request) = (lost_entries(groups).peekable(), Vec::<Line>::new());
     while entries.peek().is_some() {
@@ -135,10 +129,7 @@ pub(super) async fn survey(
                 let journal = journal_of(before);
                 take(std::mem::take(&mut request), journal, &judge).await?;
             }
-            let is_production = lost_production.contains(&old.salvaged.journal)
-                || present.journals.get(&old.salvaged.journal).is_some_and(|it| it.settings.production);
             request.push(Line {
-                is_production,
                 old,
                 verdict,
                 target_postings: target.map(|target| target.postings).unwrap_or_default(),

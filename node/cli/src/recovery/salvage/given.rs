@@ -14,7 +14,7 @@ use super::opened::Opened;
 use super::{backup, disks};
 use crate::common::exit::Failure;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::{notice, warn};
+use crate::common::output::notice;
 use crate::common::store_args::blocking;
 use crate::recovery::ends::{self, BackedUp};
 
@@ -28,13 +28,15 @@ pub(in crate::recovery) struct Given<'a> {
 }
 
 impl<'a> Given<'a> {
-    /// Lets the salvage choose the closed histories of which the sources may hold more. Returns the epochs to read from the backup.
+    /// Lets the salvage choose the closed histories of which the sources may hold more. Returns the epochs to read from the backup, and
+    /// the sources that cannot be compared with those histories.
     pub(super) async fn offer(
         &self,
         all: &[Abandoned],
         salvage: &mut Salvage<'_>,
-    ) -> Result<Vec<BackedUp>, Failure> {
+    ) -> Result<(Vec<BackedUp>, Vec<String>), Failure> {
         let Self { from, keys, .. } = *self;
+        let mut unread = Vec::new();
         for folder in self.folders {
             for (dir, found) in ends::directories_in(folder, all, &|owner| !salvage.chosen().contains(&owner))
             {
@@ -42,7 +44,7 @@ impl<'a> Given<'a> {
                     _ if !salvage.may_hold_more(&found) => {}
                     // Its key may have been retired after the salvage.
                     Err(failure) if !all[found.owner].has_not_seen(&found.end) => {
-                        warn(&format!(
+                        unread.push(format!(
                             "a directory is not compared with what was salvaged, and may hold more: {failure}"
                         ));
                     }
@@ -53,11 +55,13 @@ impl<'a> Given<'a> {
         let mut epochs = ends::backed_up(from, keys, all, &|owner| salvage.wants_backup(owner)).await?;
         match ends::backed_up(from, keys, all, &|owner| !salvage.wants_backup(owner)).await {
             Ok(others) => epochs.extend(others),
-            Err(failure) => warn(&format!("the backup is not compared with the closed histories: {failure}")),
+            Err(failure) => {
+                unread.push(format!("the backup is not compared with the closed histories: {failure}"))
+            }
         }
         epochs.iter().for_each(|epoch| salvage.consider(&epoch.found));
         epochs.retain(|epoch| salvage.wants_backup(epoch.found.owner));
-        Ok(epochs)
+        Ok((epochs, unread))
     }
 
     /// Opens the directories that the salvage wants and these epochs of the backup, and hands their logs to it.
@@ -103,7 +107,10 @@ impl<'a> Given<'a> {
     ) -> Result<u64, Failure> {
         let order = Order { book: true, has_backup: !self.from.is_empty(), ..Order::default() };
         let mut salvage = Salvage::new(client, &order, all)?;
-        let backed_up = self.offer(all, &mut salvage).await?;
+        let (backed_up, unread) = self.offer(all, &mut salvage).await?;
+        if !unread.is_empty() {
+            return Err(Failure::failed(unread.join("; ")));
+        }
         if !salvage.chosen().iter().any(|owner| all[*owner].is_closed()) {
             return Ok(0);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::json;
+use tercet_clearing::Notice;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_recovery::abandoned::Abandoned;
@@ -16,7 +17,7 @@ use super::disks::tell_damaged_units;
 use super::summary::{self, Digits, Kind, Sum};
 use crate::common::exit::describe_refusal;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{Lines, even_unread, notice, printable, warn};
+use crate::common::output::{Lines, counted, even_unread, notice, notify, printable};
 use crate::recovery::abandoned::{describe_incomplete, findings, statements};
 
 pub(super) struct Printer {
@@ -25,7 +26,10 @@ pub(super) struct Printer {
     sums: BTreeMap<Kind, Sum>,
     digits: Digits,
     differences: Differences,
-    backup_damage: Vec<String>,
+    /// How many requests an append of the list would book only in part.
+    split_requests: u64,
+    /// Why a list may lack entries.
+    gaps: Vec<String>,
 }
 
 impl Printer {
@@ -36,14 +40,15 @@ impl Printer {
             sums: BTreeMap::new(),
             digits: Digits::new(),
             differences: Differences::default(),
-            backup_damage: Vec::new(),
+            split_requests: 0,
+            gaps: Vec::new(),
         }
     }
 
     fn on_replayed(&mut self, epoch: &Replayed<'_>) {
         epoch.logs().iter().for_each(tell_damaged_units);
         epoch.groups.iter().for_each(summary::tell_notes);
-        self.backup_damage.extend(epoch.backup_damage());
+        self.gaps.extend(epoch.backup_damage());
         for (journal, _) in epoch.groups.iter().flat_map(|group| group.journals()) {
             for currency in journal.currencies() {
                 let name = (journal.name().to_string(), currency.code_text().to_owned());
@@ -55,18 +60,20 @@ impl Printer {
     /// Writes the sums of a list.
     ///
     /// # Errors
-    /// Exit code 6 if there is a conflict, or the backup is damaged.
+    /// Exit code 6 if there is a conflict, or a source is damaged or incomplete.
     pub(super) fn conclude_list(mut self, repeats: &[Repeat]) -> Result<(), Failure> {
         self.lines.flush()?;
         summary::conclude(&self.digits, &self.sums, repeats, self.as_json);
         let conflicts = self.differences.conclude(self.as_json);
-        if self.backup_damage.is_empty() {
-            return conflicts;
+        if self.gaps.is_empty() {
+            conflicts?;
+            let split = counted(self.split_requests, "request", "requests");
+            let why = format!(
+                "an append of the list books {split} only in part; `tercet salvage --book` keeps requests whole"
+            );
+            return if self.split_requests == 0 { Ok(()) } else { Err(Failure::new(Exit::InPart, why)) };
         }
-        Err(Failure::new(
-            Exit::InPart,
-            format!("the list may lack entries: {}", self.backup_damage.join("; ")),
-        ))
+        Err(Failure::new(Exit::InPart, format!("the list may lack entries: {}", self.gaps.join("; "))))
     }
 }
 
@@ -80,7 +87,8 @@ impl Output for Printer {
             Event::Replayed(epoch) => self.on_replayed(epoch),
             Event::Listed { entry, salvaged, text, is_new } => {
                 if let Some(why) = salvaged.why.as_ref().filter(|_| is_new) {
-                    warn(&printable(&format!("{}, key {}: {why}", salvaged.journal, entry.key)));
+                    notice(&printable(&format!("IN PART: {}, key {}: {why}", salvaged.journal, entry.key)));
+                    self.split_requests += 1;
                 }
                 self.differences.add(salvaged);
                 self.sums
@@ -89,7 +97,7 @@ impl Output for Printer {
                     .add(entry);
                 self.lines.line(text).map_err(Error::other)?;
             }
-            Event::Incomplete(sources) => warn(&printable(&describe_incomplete(sources))),
+            Event::Incomplete(sources) => self.gaps.push(printable(&describe_incomplete(sources))),
             Event::LostChange(change) => {
                 if let Setting::Access(toml) = change.setting {
                     save_access(toml);
@@ -121,7 +129,10 @@ fn save_access(toml: &str) {
     if !Path::new(&file).exists()
         && let Err(error) = tercet_base::durable::write(Path::new(&file), toml.as_bytes())
     {
-        warn(&format!("{file} cannot be written: {error}. The lost access table follows"));
+        notify(
+            Notice::NotSaved,
+            &format!("{file} cannot be written: {error}. The lost access table follows"),
+        );
         toml.lines().for_each(|line| notice(&printable(line)));
     }
 }
