@@ -7,10 +7,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from kit import LOCAL, Client, Cluster, Node, Workers, eventually, finished, stop, wait_for
+from kit import LOCAL, TERCET, Client, Cluster, Node, Workers, eventually, finished, is_setup, json_lines, stop, wait_for
 from kit.versions import speaks
 
 JOURNAL = "load"
+DECISION = "tercet-waiver-"
 WRITERS = 4
 PAYLOAD = b"x" * 128
 
@@ -26,6 +27,14 @@ def cli(program: Path, node: Node, *arguments: str, code: int = 0) -> str:
     """Runs a subcommand against a node and expects this exit code. Returns standard output, or for a failure standard error."""
     done = finished([program, *arguments, "--endpoint", node.endpoint], code, timeout=120)
     return done.stderr if code else done.stdout
+
+
+def decide_all(node: Node, floors: str = "unlimited") -> None:
+    """Answers every question of the raise. The journals keep their class."""
+    for journal in json_lines(cli(TERCET, node, "journal", "list", "--json")):
+        if not journal["name"].startswith("_"):
+            answers = ["--accept-rules", "--floors", floors, "--class", journal["defaultClass"].lower()]
+            cli(TERCET, node, "journal", "decide", journal["name"], *answers, "--reason", "the upgrade")
 
 
 class Writers:
@@ -136,13 +145,15 @@ class MixedCluster:
             assert [Place(receipt.seq, receipt.chain_hash) for receipt in again] == [self.writers.receipts[key] for key in keys], name
 
     def compare_with_receipts(self) -> None:
-        """Stops the writers. Every replica must hold exactly the acknowledged entries, each at the place that its receipt names."""
+        """Stops the writers. Every replica must hold exactly the acknowledged entries, each at the place that its receipt names.
+
+        Its only other entries set the journal up, or convert it.
+        """
         self.writers.stop()
         expected = sorted((place, key) for key, place in self.writers.receipts.items())
-        assert [place.seq for place, _ in expected] == list(range(1, len(expected) + 1)), "the receipts have a gap, or share a number"
         for node in self.cluster:
             self.wait_until_caught_up(node)
-            found = self._read_locally(node, len(expected))
+            found = self._read_locally(node, expected[-1][0].seq)
             wrong = next((pair for pair in itertools.zip_longest(found, expected) if pair[0] != pair[1]), None)
             assert wrong is None, f"{node.name} holds {wrong[0]}, and the receipts say {wrong[1]}"
 
@@ -155,4 +166,4 @@ class MixedCluster:
             return entries if len(entries) >= at_least else None
 
         entries = wait_for(f"{node.name} shows {at_least} entries", read)
-        return [(Place(entry.seq, entry.chain_hash), entry.entry.key) for entry in entries]
+        return [(Place(entry.seq, entry.chain_hash), entry.entry.key) for entry in entries if not is_setup(entry.entry.key) and not entry.entry.key.startswith(DECISION)]

@@ -10,9 +10,12 @@ from functools import partial
 from kit import CITY, TERCET, eventually, wait_for
 from kit.backups import Backup, cut
 from kit.checkpoints import Named
-from kit.protocol import ACCOUNT, AMENDMENT, PAYMENT, POST, REVERSAL, VOID
+from kit.protocol import ACCOUNT, CUSTOMER, PAYMENT, POST, REVERSAL, VOID
 
 JOURNALS = ["unique", "plain"]
+# Those that `Operator.begin` declares without a floor.
+WALLETS = ["X", "Y", "V", "W", "RICH"]
+WITHOUT_REMOTE_SITE = ["--anyway=no-remote-site", "--reason", "the line is down"]
 RELATIONS = {REVERSAL: 2, POST: 3, VOID: 4}
 
 
@@ -118,15 +121,14 @@ class Operator:
             dir.rename(self.dir / "salvage" / dir.parent.name / dir.name)
         return bool(old)
 
-    def begin(self):
-        """The first unit of each group has the limit by which POOR is refused."""
+    def begin(self, wallets=WALLETS):
+        """The first unit of each group has the declarations, and so the floor by which POOR is refused."""
         self.cluster.serve()
         self.cluster.registered()
         node = self.cluster["a1"]
         for journal in JOURNALS:
-            eventually(partial(node.client.create_journal, journal))
-            append(node, journal, entry("cap", ACCOUNT, account={"account": "POOR", "role": 4, "limits": [{"currency": "CNY", "floor": 0}]}))
-        append(node, "unique", entry("rule", AMENDMENT, amendment={"unique_references": True}))
+            eventually(partial(node.client.create_journal, journal, accounts=wallets))
+            append(node, journal, entry("cap", ACCOUNT, account={"account": "POOR", "role": CUSTOMER}))
         cut(node)
 
     def cut_off_remote(self, how=None):

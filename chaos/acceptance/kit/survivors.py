@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable
 
-from kit import GEO, Cluster, Node, eventually, wait_for, wait_for_each
+from kit import GEO, SETUP_SEQS, Cluster, Node, eventually, wait_for, wait_for_each
 
 
 def append(node: Node, *keys: str, durability_class: int = 0) -> None:
@@ -18,7 +18,7 @@ def begin(cluster: Cluster) -> None:
 
 def holds(cluster: Cluster, names: Iterable[str], keys: list[str]) -> None:
     """Waits until these nodes have applied so many entries."""
-    wait_for_each((cluster[name] for name in names), f"holds {keys}", lambda node: (group := node.group()) and group.entries >= len(keys))
+    wait_for_each((cluster[name] for name in names), f"holds {keys}", lambda node: (group := node.group()) and group.entries >= SETUP_SEQS + len(keys))
 
 
 def start(cluster: Cluster, *names: str) -> None:

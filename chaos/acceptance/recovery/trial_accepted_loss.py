@@ -6,7 +6,7 @@ Was: the disk lost more before the restart, and the node gave up more than anybo
 import json
 import re
 
-from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
+from kit import CITY, NEAR_RTT_MS, SETUP_SEQS, Cluster, wait_for
 from kit.damage import flip_in_log
 from kit.runbooks import assert_shown
 from kit.takeover import accept, plan_of, refused_takeover
@@ -21,7 +21,7 @@ def trial(dir):
         leader.client.create_journal("j")
         for n in range(ENTRIES):
             leader.client.append("j", [f"before-{n}"])
-        wait_for("c1 has all", lambda: (g := remote.group()) and g.entries == ENTRIES)
+        wait_for("c1 has all", lambda: (g := remote.group()) and g.entries == SETUP_SEQS + ENTRIES)
         cluster.kill(*CITY, "c1")
         flip_in_log(remote.dir, DAMAGED)
         remote.start().wait_status()
@@ -52,7 +52,7 @@ def trial(dir):
             remote.kill()
         remote.start().wait_status()
         assert_shown("--resume", remote.says("takeover", "--resume"))
-        keys = [record.entry.key for record in remote.client.read("j")]
+        keys = [record.entry.key for record in remote.client.read_appended("j")]
         assert keys == [f"before-{n}" for n in range(100)], (len(keys), keys[-1:])
         remote.client.append("j", [DAMAGED], timeout=20)
         assert list((remote.dir / "given-up-2" / "log").glob("*.seg")), "the old log is kept"
@@ -62,5 +62,5 @@ def trial(dir):
         remote.stop()
         remote.start()
         wait_for("it leads again", lambda: (g := remote.group()) and g.role == "leader")
-        assert len(remote.client.read("j")) == 101
+        assert len(remote.client.read_appended("j")) == 101
         return f"200 of {ENTRIES} entries were given up by name, and {last} log entries are kept"

@@ -72,7 +72,7 @@ def units(node):
 
 def history(node):
     """What this node itself holds, or None while it cannot say."""
-    read = lambda: {one.entry.key: (one.seq, one.chain_hash) for one in node.client.read("j", consistency=LOCAL)}
+    read = lambda: {one.entry.key: (one.seq, one.chain_hash) for one in node.client.read_appended("j", consistency=LOCAL)}
     return unless_refused(read, never=("INTERNAL", "ENTRY_NOT_FOUND"))
 
 

@@ -1,6 +1,6 @@
-"""A production journal goes through a takeover or a restore that loses payments, a session's end, a waiver and a cut-off.
+"""A journal goes through a takeover or a restore that loses payments, a session's end, a waiver and a cut-off.
 
-While the recovery is open, it ends nothing. A second one goes on under a waiver, and an ordinary journal only gets a warning.
+While the recovery is open, it ends nothing. A second one goes on under a waiver, and one without sessions ends no date either.
 """
 
 from contextlib import ExitStack
@@ -24,8 +24,7 @@ holidays = ["{NEXT_DAY}..2026-01-12"]
 class House(Clerk):
     def open(self, journal):
         node = self.cluster["a1"]
-        rules = {"production": True, "accounts": "DECLARED_FOR_PRODUCTION", "default_class": "CITY"}
-        eventually(partial(node.client.ask, "CreateJournal", name=journal, business_date=DAY, currencies=[{"code": "CNY"}], **rules))
+        eventually(partial(node.client.ask, "CreateJournal", name=journal, business_date=DAY, currencies=[{"code": "CNY"}], default_class="CITY"))
         payee = entry("payee", ACCOUNT, account={"account": "Y", "role": "POSITION", "participant": "Y"})
         append(node, journal, limit("payer", -1000, role="POSITION", participant="X"), payee, payment("kept", 1))
 
@@ -52,7 +51,7 @@ class House(Clerk):
 
     def assert_held_back(self):
         assert "The calendar waits" in self.run_calendar(DAY, EXIT_REFUSED)
-        assert "--anyway=open-recovery" in self.cut("real", "--strict", code=EXIT_REFUSED)
+        assert "--anyway=open-recovery" in self.cut("real", code=EXIT_REFUSED)
         ending = entry("raw", SESSION, session={"number": 1})
         refusal = expect_refusal(lambda: self.cluster["b1"].client.ask("Append", journal="real", entries=[ending]))
         assert (refusal.reason, refusal.metadata["doubt"]) == ("CONDITION_FAILED", "open-recovery")
@@ -60,7 +59,7 @@ class House(Clerk):
         assert "NOT SALVAGED" in self.ask("health", code=1).stdout
 
     def go_on_elsewhere(self):
-        assert "a recovery is open" in self.cut("plain", "--strict")
+        assert "a recovery is open" in self.cut("plain", code=EXIT_REFUSED)
         for session, doubt in enumerate(("open-recovery", "whole-recovery"), 1):
             self.ask("session", "close", session, "--journal", "urgent", code=EXIT_REFUSED)
             self.ask("session", "close", session, "--journal", "urgent", f"--anyway={doubt}", "--reason", REASON)

@@ -15,7 +15,7 @@ from contextlib import ExitStack, suppress
 
 from kit import CITY, Refused, cases
 from kit.checkpoints import checkpoint
-from kit.protocol import ACCOUNT, HOLD, PAYMENT, POST, REVERSAL, VOID
+from kit.protocol import ACCOUNT, HOLD, NO_FLOOR, PAYMENT, POST, REVERSAL, VOID
 from kit.recovery import JOURNALS, Operator, append, entry
 from kit.runbooks import assert_shown
 
@@ -24,6 +24,8 @@ PLAYS = {
     "hole": [("damage", 5, True), ("takeover", 0, False)],
     "twice": [("takeover", 0, True), ("takeover", 1, True), ("restore", 0, False)],
 }
+# More than three disasters need.
+PAYEES = [f"payee-{number}" for number in range(200)]
 
 
 class Clients:
@@ -31,10 +33,11 @@ class Clients:
 
     def __init__(self, dice):
         self.dice, self.told, self.targets = dice, [], []
+        self.payees = iter(PAYEES)
 
     def new(self, kind, payer="RICH"):
         uetr = str(uuid.UUID(int=self.dice.getrandbits(128), version=4))
-        return entry(uetr, kind, payer, f"payee-{uetr}", self.dice.randrange(100, 1000), references={"uetr": uetr})
+        return entry(uetr, kind, payer, next(self.payees), self.dice.randrange(100, 1000), references={"uetr": uetr})
 
     def send(self, node, journal, *entries):
         receipts = append(node, journal, *entries)
@@ -123,7 +126,7 @@ def play(dir, seed):
     print(f"seed {seed}: {disasters}", flush=True)
     with ExitStack() as stack:
         operator, clients = Operator(dir, stack), Clients(dice)
-        operator.begin()
+        operator.begin(["RICH", *PAYEES])
         for kind, destroyed, is_put_off in disasters:
             strike(operator, clients, kind, destroyed)
             operator.follow("salvage")
@@ -141,14 +144,14 @@ def play(dir, seed):
 def finish(operator, clients):
     """While the operator salvages, POOR has no limit: only the salvage itself keeps its refused payments out."""
 
-    def limit(**floor):
-        rule = {"account": "POOR", "limits": [{"currency": "CNY", **floor}]}
+    def limit(floor):
+        rule = {"account": "POOR", "limits": [{"currency": "CNY", "floor": floor}]}
         for journal in JOURNALS:
             append(operator.cluster["c1"], journal, entry(str(uuid.uuid4()), ACCOUNT, account=rule))
 
-    limit()
+    limit(NO_FLOOR)
     status = operator.follow()
-    limit(floor=0)
+    limit(0)
     for journal in JOURNALS:
         assert operator.balances(journal) == clients.balances(journal)
     assert not operator.cluster.leader().status().unsalvaged

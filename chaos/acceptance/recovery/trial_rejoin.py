@@ -8,7 +8,7 @@ import subprocess
 import time
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, TERCET, Cluster, Load, wait_for, wait_for_each
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, SETUP_SEQS, TERCET, Cluster, Load, wait_for, wait_for_each
 from kit.takeover import rejoin, take_over
 
 ENTRIES, PER_REQUEST = 2_000, 50
@@ -56,7 +56,7 @@ def trial(dir):
         cluster.leader().client.create_journal("in-another-group")
         for n in range(0, ENTRIES, PER_REQUEST):
             cluster.leader().client.append("j", [f"before-{n + i}" for i in range(PER_REQUEST)], payload=b"x" * 4_000)
-        wait_for("c1 has it", lambda: (g := remote.group()) and g.entries == ENTRIES)
+        wait_for("c1 has it", lambda: (g := remote.group()) and g.entries == SETUP_SEQS + ENTRIES)
         refused = rejoin(cluster["a1"], endpoint)
         assert refused.returncode == 1 and "another process is using it" in refused.stderr, refused
         cluster.kill(*CITY)
@@ -88,6 +88,6 @@ def trial(dir):
             # With TLS, the journal of the audit has entries, too.
             wait_for(f"{node.name} has all", lambda node=node: (g := node.group()) and g.entries >= receipt.seq)
         remote.says("verify", "--journal", "j")
-        assert receipt.seq == ENTRIES + load.acknowledged + 1, (receipt.seq, load.acknowledged)
+        assert receipt.seq == SETUP_SEQS + ENTRIES + load.acknowledged + 1, (receipt.seq, load.acknowledged)
         assert (cluster["a1"].dir.parent / "a1.epoch-1" / "NODE").exists()
         return f"{load.acknowledged} appends meanwhile, longest pause {load.longest_gap():.2f} s, errors {load.errors}; failback died {len(steps)} times"

@@ -8,11 +8,18 @@ import subprocess
 from functools import partial
 
 import pytest
-from kit import CITY, GEO, REMOTE_LINES, Cluster, eventually, expect_refusal, wait_for
+from kit import CITY, GEO, REMOTE_LINES, SETUP_SEQS, Cluster, eventually, expect_refusal, is_setup, wait_for
 from kit.takeover import ADAPTIVE, rejoin, take_over
-from kit.verbs import command, keys, tercet
+from kit.verbs import command, tercet
+from kit.verbs import keys as all_keys
 
 JOURNALS = {"city": 0, "geo": GEO}
+# The last seq that every site holds when the lines are cut.
+SAFE = SETUP_SEQS + 2
+
+
+def keys(text):
+    return [key for key in all_keys(text) if not is_setup(key)]
 
 
 class Tail:
@@ -52,10 +59,10 @@ def on_the_wire(node):
     call = client.stub("Ledger", "Tail")(client.type("TailRequest")(journal="city", durability_class=GEO), timeout=30)
     first = next(call)
     call.cancel()
-    assert (len(first.entries), first.head_seq, first.durability_class) == (0, 2, GEO), first
+    assert (len(first.entries), first.head_seq, first.durability_class) == (0, SAFE, GEO), first
     messages = client.ask("Read", journal="city", durability_class=GEO)
-    assert [(len(one.entries), one.head_seq, one.durability_class) for one in messages] == [(0, 2, GEO), (2, 2, GEO)], messages
-    for how, reason in [({"durability_class": GEO, "to_seq": 3}, "PLACEMENT_UNREACHABLE"), ({"durability_class": 7}, "CLASS_INVALID")]:
+    assert [(len(one.entries), one.head_seq, one.durability_class) for one in messages] == [(0, SAFE, GEO), (SAFE, SAFE, GEO)], messages
+    for how, reason in [({"durability_class": GEO, "to_seq": SAFE + 1}, "PLACEMENT_UNREACHABLE"), ({"durability_class": 7}, "CLASS_INVALID")]:
         expect_refusal(partial(client.read, "city", **how), reason)
 
 
@@ -80,14 +87,14 @@ def trial(dir):
         ordinary.shows([*held, "lost1", "lost2"])
         from_now = Tail(cluster, "from-now", "--journal", "city", "--class", "geo")
         for tail in [*safe, from_now]:
-            tail.says("seqs 3 to 4 of")
+            tail.says(f"seqs {SAFE + 1} to {SAFE + 2} of")
         for journal in JOURNALS:
             done = tercet(cluster, "read", "--journal", journal, "--class", "geo")
             assert keys(done.stdout) == held and "wait for a site" in done.stderr, done
-        done = tercet(cluster, "read", "--journal", "city", "--class", "geo", "--to", 3, "--timeout", "8s", code=3)
-        assert not done.stdout and "seq 3 of city waits for a site" in done.stderr, done
+        done = tercet(cluster, "read", "--journal", "city", "--class", "geo", "--to", SAFE + 1, "--timeout", "8s", code=3)
+        assert not done.stdout and f"seq {SAFE + 1} of city waits for a site" in done.stderr, done
         last, said = export(cluster)
-        assert last == 2 and "wait for a site" in said, said
+        assert last == SAFE and "wait for a site" in said, said
         on_the_wire(cluster["b2"])
 
         # The tails go on at other nodes, with their class.
@@ -99,12 +106,12 @@ def trial(dir):
         cluster.kill(*CITY)
         take_over(remote)
         alone, _ = append(remote, "alone")
-        assert (alone.seq, alone.attestation.alone) == (3, True), alone
+        assert (alone.seq, alone.attestation.alone) == (SAFE + 1, True), alone
         wait_for("the ordinary tail ends", lambda: ordinary.process.poll() is not None)
         ordinary.says("HISTORY_FORKED")
         for journal in JOURNALS:
             assert "alone" not in keys(tercet(cluster, "read", "--journal", journal, "--class", "geo").stdout)
-        assert export(cluster)[0] == 2
+        assert export(cluster)[0] == SAFE
         assert [tail.keys() for tail in [*safe, from_now]] == [held, held, []]
 
         cluster.cut_lines(False)
@@ -118,5 +125,5 @@ def trial(dir):
             tail.shows([*held, "alone", "back"])
             tail.says("every site holds")
         from_now.shows(["alone", "back"])
-        wait_for("the export goes on without --after-takeover", lambda: export(cluster)[0] == 4)
+        wait_for("the export goes on without --after-takeover", lambda: export(cluster)[0] == SAFE + 2)
         return "safe tails showed none of 5 lost entries, and went on after the failback"

@@ -12,7 +12,7 @@ from kit import CITY, cases, eventually, only_story, wait_for
 from kit.importing import A, B, message
 from kit.importing import pay as transfer
 from kit.protocol import HOLD, PAYMENT, POST, REVERSAL, VOID
-from kit.recovery import Clerk, append, entry, limit, payment
+from kit.recovery import WITHOUT_REMOTE_SITE, Clerk, append, entry, limit, payment
 from kit.settlement import Journal, named, pay
 
 
@@ -20,11 +20,11 @@ def doubts(clerk, send):
     holds = ["voided", "posted", "repaid", "expired"]
     journals = [*holds, "duplicate", "order", "shifted", "half", "capped", "returned", "dated"]
     for journal in journals:
-        eventually(partial(clerk.cluster["a1"].client.create_journal, journal))
+        eventually(partial(clerk.cluster["a1"].client.create_journal, journal, accounts=["X", "Y"]))
     held = {journal: send(journal, payment("hold", kind=HOLD, uetr=1, expires_on="2026-01-05"))[0] for journal in holds}
     (paid,) = send("returned", payment("pay"))
     for journal in ("order", "capped"):
-        send(journal, limit("declare", -100, role=4))
+        send(journal, limit("cap", -100))
     clerk.cut_off_remote()
     for journal in holds:
         send(journal, payment("post", 60, POST, target=held[journal]))
@@ -36,7 +36,7 @@ def doubts(clerk, send):
     send("shifted", payment("one", 7, uetr=1))
     send("shifted", payment("two", uetr=2))
     send("half", payment("leg-1"), payment("leg-2", 5))
-    eventually(partial(clerk.cluster["a1"].client.create_journal, "lost"))
+    eventually(partial(clerk.cluster["a1"].client.create_journal, "lost", accounts=["X", "Y"]))
     send("lost", payment("pay"))
     clerk.lose_the_city()
 
@@ -54,7 +54,7 @@ def doubts(clerk, send):
     before, listed = clerk.paid(*journals), clerk.salvage()
     assert {listed[name]["now"] for name in ("voided:post", "posted:post", "expired:post", "capped:pay", "returned:back")} == {"conflict"}
     assert "60 minor" in listed["posted:post"]["why"] and "30 minor" in listed["posted:post"]["why"]
-    assert all("why" in line for line in listed.values() if line["now"] == "new")
+    assert listed["duplicate:pay"]["now"] == "conflict" and all("why" in line for line in listed.values() if line["now"] == "new")
 
     clerk.salvage("--book", "--rebook", "--leave", "voided:mistyped", "--reason", "none", code=2)
     clerk.salvage("--book")
@@ -98,7 +98,7 @@ def sessions(clerk, _):
         journal.append(pay(A, B, 500, key="pay"))
     for journal in journals:
         journal.close(1)
-        journal.tercet("settle", "prepare", 1, "--out", "sent", "--anyway")
+        journal.tercet("settle", "prepare", 1, "--out", "sent", *WITHOUT_REMOTE_SITE)
     clerk.lose_the_city()
     joined.append(pay(A, B, 77))
     moved.close(1)

@@ -41,7 +41,7 @@ class Switch(Clerk):
 
     def trade(self, begin_to_lose):
         """Returns the receipt of an inherited hold that times out in the lost history."""
-        self.send(limit("declare", -1000, role=4))
+        self.send(limit("cap-x", -1000))
         self.amend("time-out", hold_timeout_seconds=SECONDS)
         paid = self.send(payment("paid", 100, HOLD))
         self.send(payment("room", 300, HOLD, uetr=1))

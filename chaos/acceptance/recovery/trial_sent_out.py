@@ -8,7 +8,7 @@ import pytest
 from kit import CITY, Refused, wait_for
 from kit.delivery import A, B, Inbox
 from kit.protocol import GEO, PAYMENT
-from kit.recovery import Clerk, entry
+from kit.recovery import WITHOUT_REMOTE_SITE, Clerk, entry
 
 
 def pay_unanswered(journal):
@@ -31,7 +31,7 @@ def trial(dir):
             list(pool.map(pay_unanswered, journals))
         clerk.cluster.kill("c1")
         settled.close(1)
-        settled.tercet("settle", "prepare", 1, "--out", "rtgs", "--anyway")
+        settled.tercet("settle", "prepare", 1, "--out", "rtgs", *WITHOUT_REMOTE_SITE)
         delivered.tercet("deliver", "--out", "out", "--class", "city")
 
         clerk.cluster.kill(*CITY)

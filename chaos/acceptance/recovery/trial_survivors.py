@@ -14,7 +14,7 @@ from kit.survivors import append, begin, fenced, holds, start, take_over
 
 
 def keys_at(node: Node) -> list[str]:
-    return [record.entry.key for record in eventually(lambda: node.client.read("j"))]
+    return [record.entry.key for record in eventually(lambda: node.client.read_appended("j"))]
 
 
 def certificate(node: Node) -> dict[str, Any]:

@@ -17,7 +17,7 @@ from functools import partial
 
 import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
-from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, ROOT, TERCET, Client, Cluster, expect_refusal, wait_for
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, ROOT, SETUP_SEQS, TERCET, Client, Cluster, expect_refusal, wait_for
 from kit.takeover import Writers, plan_of, take_over
 
 # Milliseconds after the confirmation at which c1 is killed: together they meet every step.
@@ -110,7 +110,7 @@ def recompute(node, file):
     done = check()
     assert done.returncode == 0 and "as certified" in done.stdout, done.stderr
     lines = entries.read_text().splitlines(keepends=True)
-    entries.write_text("".join(lines[:3] + [lines[3].replace('"amount":"', '"amount":"1')] + lines[4:]))
+    entries.write_text("".join(lines[:5] + [lines[5].replace('"amount":"', '"amount":"1')] + lines[6:]))
     assert check().returncode == 1, "another amount has the same hashes"
 
 
@@ -137,7 +137,7 @@ def cut_off(dir):
         leader.client.create_journal("j")
         leader.client.create_journal("in-another-group")
         leader.client.append("j", ["both"])
-        wait_for("c1 has it", lambda: (g := remote.group()) and g.entries == 1)
+        wait_for("c1 has it", lambda: (g := remote.group()) and g.entries == SETUP_SEQS + 1)
         cluster.cut_lines(True)
         leader.client.append("j", ["city only"])
         take_over(remote)
@@ -148,7 +148,7 @@ def cut_off(dir):
         old = leader.client.entries("j", ["from the new epoch"])
         refused = expect_refusal(lambda: leader.client.stub("Ledger", "Append")(old, timeout=5, metadata=[("tercet-epoch", "2")]))
         assert refused.reason == "EPOCH_AHEAD", refused
-        consumed = leader.client.read("j")[1]
+        consumed = leader.client.read_appended("j")[1]
         began = time.monotonic()
         cluster.cut_lines(False)
         fenced = lambda node: (status := node.status()) and status.standing == "fenced"
@@ -162,14 +162,14 @@ def cut_off(dir):
                 wait_for(f"{name} serves nobody", lambda: ask(health_pb2.HealthCheckRequest()).status == 2)
             expect_refusal(partial(node.client.append, "j", ["late"], timeout=2), "FENCED")
         # A consumer of the lost history finds out, instead of going on behind entries that are others now.
-        refused = expect_refusal(lambda: remote.client.read("j", from_seq=3, after_chain_hash=consumed.chain_hash))
-        assert (refused.reason, refused.metadata["seq"]) == ("HISTORY_FORKED", "2"), refused
-        assert not remote.client.read("j", from_seq=3, after_chain_hash=remote.client.read("j")[1].chain_hash)
+        refused = expect_refusal(lambda: remote.client.read("j", from_seq=consumed.seq + 1, after_chain_hash=consumed.chain_hash))
+        assert (refused.reason, refused.metadata["seq"]) == ("HISTORY_FORKED", str(consumed.seq)), refused
+        assert not remote.client.read("j", from_seq=consumed.seq + 1, after_chain_hash=remote.client.read_appended("j")[1].chain_hash)
         again = cluster["b1"]
         again.stop()
         again.start()
         wait_for("b1 stays fenced", lambda: fenced(again))
-        keys = [record.entry.key for record in remote.client.read("j")]
+        keys = [record.entry.key for record in remote.client.read_appended("j")]
         assert keys == ["both", "remote only"], keys
         return f"the city was fenced {took:.1f} s after the lines had healed"
 

@@ -9,7 +9,7 @@ import re
 import shutil
 
 import pytest
-from kit import CITY, INSIDE, NEAR_RTT_MS, Cluster, enter_namespace, free_port, reason_of, skip_part, wait_for
+from kit import CITY, INSIDE, NEAR_RTT_MS, SETUP_SEQS, Cluster, enter_namespace, free_port, reason_of, skip_part, wait_for
 from kit.disks import fill, mount, wait_until_noticed
 from kit.takeover import take_over
 
@@ -69,7 +69,7 @@ def majority_without_the_remote(cluster):
         fenced = lambda node=cluster[name]: (status := node.status()) and status.standing == "fenced"
         wait_for(f"{name} is fenced", fenced, patience=30)
     wait_for("the remote node leads", lambda: reason_of(lambda: remote.client.append("j", ["alone again"])) is None)
-    keys = [entry.entry.key for entry in remote.client.read("j")]
+    keys = [entry.entry.key for entry in remote.client.read_appended("j")]
     assert keys == ["both", "not fenced", "alone", "alone again"], keys
 
 
@@ -83,7 +83,7 @@ def trial(dir):
         cluster.start()
         cluster.leader().client.create_journal("j")
         cluster.leader().client.append("j", ["both"])
-        wait_for("c1 has it", lambda: (g := cluster["c1"].group()) and g.entries == 1)
+        wait_for("c1 has it", lambda: (g := cluster["c1"].group()) and g.entries == SETUP_SEQS + 1)
         laboratory(cluster, dir)
         full_disk(cluster, disk)
         majority_without_the_remote(cluster)

@@ -12,6 +12,7 @@ import pytest
 from kit import eventually, finished, terminate
 from kit.backups import Backup, cut, endpoint
 from kit.checkpoints import JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
+from kit.mixed import decide_all
 from kit.versions import RELEASED, needs_release
 
 
@@ -49,6 +50,7 @@ def trial(dir):
         terminate(*original)
         original.start()
         take_turns("after")
+        decide_all(node)
         original.leader().says("level", "raise")
         original.registered()
         day("raised")

@@ -5,7 +5,8 @@
 TERCET_RELEASED_BIN is the last release's `tercet`, and TERCET_BIN this build; `.ci/release upgrade` builds them. After the raise, the
 release exits with 78. The gRPC client takes its messages from the released node, so it is an old client throughout.
 
-Invariant: every replica holds exactly the acknowledged entries, each once, with the sequence number and chain hash of its receipt.
+Invariants: every replica holds exactly the acknowledged entries, each once, with the sequence number and chain hash of its receipt; the
+writers, whose journal was made without flags, have no payment refused.
 """
 
 import contextlib
@@ -17,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, Node, eventually, json_lines, postings, stop, wait_for
-from kit.mixed import JOURNAL, MixedCluster, Place, cli
+from kit import TERCET, Cluster, Node, eventually, finished, json_lines, postings, stop, wait_for
+from kit.mixed import JOURNAL, MixedCluster, Place, cli, decide_all
 from kit.protocol import EXIT_DIRECTORY, EXIT_REFUSED
 from kit.versions import RELEASED, needs_release, speaks
 
@@ -115,7 +116,11 @@ class Upgrade(MixedCluster):
         self.expect_level(speaks(RELEASED))
 
     def raise_level(self) -> None:
+        assert "open questions" in cli(TERCET, self.cluster["b2"], "level", "raise", code=EXIT_REFUSED)
+        self.expect_level(speaks(RELEASED))
+        decide_all(self.cluster["b2"])
         said = cli(TERCET, self.cluster["b2"], "level", "raise", "--json")
+        cli(TERCET, self.cluster["b2"], "journal", "check", JOURNAL)
         assert json.loads(said)["level"] == speaks(TERCET), said
         running = [node for node in self.cluster if node.is_running()]
         wait_for("every node knows the level", lambda: all(node.levels().level == speaks(TERCET) for node in running))
@@ -144,9 +149,11 @@ class Upgrade(MixedCluster):
                 alone(ORDER[0] if done == 1 else ORDER[-1])
 
     def verify(self) -> None:
-        """Compares every replica with the receipts, and lets both versions recompute the chains."""
+        """Compares every replica with the receipts, and lets each version that can recompute the chains."""
         self.compare_with_receipts()
-        for program in (RELEASED, TERCET):
+        # The release does not know the bytes of a conversion.
+        is_raised = self.cluster["c1"].levels().level > speaks(RELEASED)
+        for program in (TERCET,) if is_raised else (RELEASED, TERCET):
             verdicts = json_lines(cli(program, self.cluster["c1"], "verify", "--journal", JOURNAL, "--json"))
             assert {verdict["node"]: verdict["result"] for verdict in verdicts} == dict.fromkeys(ORDER, "ok"), verdicts
         self.writers.start()
@@ -167,7 +174,7 @@ def use_released_cli(cluster: Cluster, journal: str, level: int) -> None:
     def on_journal(*arguments: str, code: int = 0) -> str:
         return old(*arguments, "--journal", journal, code=code)
 
-    old("journal", "create", journal, "--currency", "CNY", "--business-date", "2026-01-05", "--declared-accounts", "--sessions")
+    old("journal", "create", journal, "--currency", "CNY", "--business-date", "2026-01-05", "--production")
     for name in ("PAYER", "PAYEE"):
         on_journal("account", "declare", name, "--role", "position", "--participant", name)
     on_journal("account", "limit", "PAYER", "--currency", "CNY", "--floor=-100.00")
@@ -191,7 +198,8 @@ def use_released_cli(cluster: Cluster, journal: str, level: int) -> None:
     assert "2026-01-05" in on_journal("session", "list")
     assert "2026-01-06" in old("journal", "show", journal)
     assert journal in [line["name"] for line in json_lines(old("journal", "list", "--json"))]
-    assert [line["result"] for line in json_lines(on_journal("verify", "--json"))] == ["ok"] * len(ORDER)
+    verdicts = cli(RELEASED if level == speaks(RELEASED) else TERCET, node, "verify", "--journal", journal, "--json")
+    assert [line["result"] for line in json_lines(verdicts)] == ["ok"] * len(ORDER)
 
     assert len(json.loads(old("status", "--json"))["nodes"]) == len(ORDER)
     members = old("member", "list")
@@ -239,8 +247,9 @@ def expect_fates(node: Node) -> None:
 
 
 def seal_the_closed_date(cluster: Cluster, program: Path) -> None:
-    """The date has the posted hold and the late adjustment, and not the rolled payment."""
-    sealed = json.loads(cli(program, cluster["b2"], "day", "seal", DAY, "--journal", CLOSED, "--wait", "60", "--json"))
+    """The date has the posted hold and the late adjustment, and not the rolled payment. Nobody has settled it."""
+    anyway = ["--anyway=unsettled", "--reason", "settled elsewhere"] if program == TERCET else []
+    sealed = json.loads(cli(program, cluster["b2"], "day", "seal", DAY, "--journal", CLOSED, "--wait", "60", "--json", *anyway))
     assert sorted(sealed["agreed"]) == sorted(ORDER), sealed
     for node in cluster:
         shown = json.loads(cli(program, node, "day", "show", DAY, "--journal", CLOSED, "--local", "--balances", "--json"))
@@ -290,6 +299,8 @@ def upgrade(dir: Path) -> int:
             mixed.verify()
 
         close_a_date(mixed.cluster)
+        listed = finished([TERCET, "level", "raise", "--dry-run", "--json", "--endpoint", mixed.cluster["b2"].endpoint], EXIT_REFUSED)
+        assert [one["journal"] for one in json.loads(listed.stdout)["unconverted"]] == [CLOSED, JOURNAL], listed.stdout
         mixed.roll(TERCET, alone=catch_up)
         # A leader of the new version does not raise an existing cluster.
         mixed.replicate_from("a1")

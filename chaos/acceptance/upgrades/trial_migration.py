@@ -5,6 +5,7 @@ import json
 from kit import DAY, TERCET, json_lines, run_tercet, wait_for
 from kit.delivery import A, B
 from kit.held_payments import Switch
+from kit.mixed import decide_all
 from kit.recorded import Recorded
 from kit.settlement import pay
 from kit.versions import speaks
@@ -35,30 +36,23 @@ def trial_dev(dir):
         assert "21,228,993.60" in shown and "brought it to 0.00 CZK" in shown, shown
         leader = cluster.serve()
         wait_for("the newest level", lambda: leader.levels().level == speaks(TERCET))
-        head = json.loads(run_tercet("journal", "show", "bank", "--json", "--endpoint", cluster.endpoints).stdout)["head"]
-        assert (head["seq"], head["chainHash"]) == BANK_HEAD
+        kept = json.loads(run_tercet("read", "--journal", "bank", "--from", 28, "--to", 28, "--endpoint", cluster.endpoints).stdout)
+        assert (kept["seq"], kept["chainHash"]) == BANK_HEAD
+        run_tercet("journal", "check", "bank", "--endpoint", cluster.endpoints)
 
 
 def trial_payment_rules(dir):
-    """`status` names a journal with the unique references of level 4 until it is amended. Then a return from before counts for all POSTs."""
+    """The conversion adds the payment rules to the unique references of level 4. Then a return from before counts for all POSTs."""
     with Recorded(dir, "0e1e82f/rules") as cluster:
         j = RecordedSwitch(cluster.serve("--migrate"), dir, "unique")
 
-        # At once: the registry still has the level of 0.4.0.
-        assert json.loads(j.tercet("level", "raise", "--json", own=False)[0]) == {"level": speaks(TERCET)}
-
-        def is_named():
-            names = json.loads(j.tercet("status", "--json", own=False)[0])["journals_without_payment_rules"]
-            return None if names is None else j.name in names
-
+        wait_for("level 5", lambda: j.node.command("recovery", "status")[0])
         j.hold("bulk0")
         j.post(("bulk0", 50), ("bulk0", 50))
         j.refund(0, "first")
-        wait_for("the journal is named", is_named)
-        wait_for("the warning", lambda: "tercet journal amend --journal unique --unique-references" in j.tercet("status", own=False)[0])
-        for _ in range(2):
-            j.tercet("journal", "amend", "--unique-references")
-            wait_for("the journal is not named", lambda: is_named() is False)
+        assert "unique references" in j.tercet("journal", "check", code=3)[0]
+        decide_all(j.node)
+        assert json.loads(j.tercet("level", "raise", "--json", own=False)[0]) == {"level": speaks(TERCET)}
         assert len(j.booked("AMENDMENT")) == 2
         assert "KEY_CONFLICT" in j.refund(1, "first", code=3)
         j.refund(1, "second")
