@@ -9,8 +9,10 @@ pub use tercet_ledger::conversion::{Choice, LEVEL, Question};
 use tercet_ledger::conversion::{is_pending, questions, would_get_floor};
 use tercet_ledger::records::is_waiver_key;
 use tercet_proto::client::{Client, ClientError};
+use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
+use tercet_proto::v1::get_entry_request::By;
 
 use crate::amounts::minor_units;
 use crate::context::Journals;
@@ -60,7 +62,7 @@ impl Survey {
         let (accounts, balances) = (client.accounts(name, None).await?, client.balances(name, None).await?);
         survey.floorless = floorless(&survey.journal, &accounts, &balances)?;
         for question in questions(&survey.journal, !survey.floorless.is_empty()) {
-            survey.questions.push((question, last_decision(client, name, question).await?.map(|it| it.0)));
+            survey.questions.push((question, last_decision(client, name, question).await?.0));
         }
         Ok(survey)
     }
@@ -130,7 +132,7 @@ pub fn question_of(entry: &v1::Entry) -> Option<Question> {
         .find(|it| it.choices().iter().any(is_its))
 }
 
-/// The decision that holds about a question, and its number.
+/// The decision that holds about a question, and the first free number. A NOTE whose refusal was recorded only uses its number up.
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
@@ -138,18 +140,25 @@ pub async fn last_decision(
     client: &dyn Journals,
     journal: &str,
     question: Question,
-) -> Result<Option<(Choice, u32)>, ClientError> {
-    let mut last = None;
-    'numbers: for number in 1..u32::MAX {
-        for &choice in question.choices() {
-            if once::booked(client, journal, &choice.key(number)).await?.is_some() {
-                last = Some((choice, number));
-                continue 'numbers;
+) -> Result<(Option<Choice>, u32), ClientError> {
+    let (mut last, mut number) = (None, 1);
+    loop {
+        let mut is_used = false;
+        // The safest comes last, and so holds.
+        for &choice in question.choices().iter().rev() {
+            match once::get(client, journal, By::Key(choice.key(number))).await {
+                Err(error) if once::is_refused_as(&error, Reason::EntryNotFound) => {}
+                stored => {
+                    is_used = true;
+                    last = stored?.refused.is_none().then_some(choice).or(last);
+                }
             }
         }
-        break;
+        if !is_used {
+            return Ok((last, number));
+        }
+        number += 1;
     }
-    Ok(last)
 }
 
 /// Records the choices, and returns those that are new. One is left out if it holds already, or if the journal cannot raise its question.
@@ -166,13 +175,13 @@ pub async fn decide(
     let (mut recorded, mut notes) = (Vec::new(), Vec::new());
     for question in questions(journal, true) {
         let Some(&choice) = question.choices().iter().find(|it| choices.contains(it)) else { continue };
-        let last = last_decision(client, &journal.name, question).await?;
-        if last.is_some_and(|(decided, _)| decided == choice) {
+        let (last, number) = last_decision(client, &journal.name, question).await?;
+        if last == Some(choice) {
             continue;
         }
         recorded.push(choice);
         notes.push(v1::Entry {
-            key: choice.key(last.map_or(1, |(_, number)| number + 1)),
+            key: choice.key(number),
             kind: v1::entry::Kind::Note.into(),
             business_date: journal.business_date.clone(),
             payload: json!({ "conversion": choice.name(), "reason": reason }).to_string().into(),

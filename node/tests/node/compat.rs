@@ -5,6 +5,7 @@
 mod books;
 mod checkpoints;
 mod cluster;
+mod conversion;
 mod hard_cases;
 mod lists;
 mod refusal;

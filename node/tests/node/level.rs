@@ -37,7 +37,7 @@ async fn a_cluster_that_has_not_formed_is_not_taken_for_an_old_one() {
     let mut cluster = Cluster::not_started(topology());
     cluster.start_node("a1").await;
     let created = tokio::process::Command::new(env!("CARGO_BIN_EXE_tercet"))
-        .args(["journal", "create", "j", "--currency", "CNY", "--unique-references", "--timeout", "2s"])
+        .args(["journal", "create", "j", "--currency", "CNY", "--timeout", "2s"])
         .args(["--business-date", "2026-01-05", "--endpoint", &cluster.endpoint("a1")])
         .output()
         .await

@@ -98,20 +98,27 @@ async fn raise(args: RaiseArgs) -> Result<(), Failure> {
         list(&pending, topology.level)?;
         return pending.obstacle().map_or(Ok(()), Err);
     }
-    let level = match raise_from(&client, topology.level, args.to).await {
-        Err(error) if error.refusal().is_some_and(|it| it.cause() == Some(Cause::ConversionUndecided)) => {
-            let refused = Failure::from(error);
-            // A caller that may not read the journals still has the node's refusal.
-            let Ok(pending) = Pending::read(&client, &topology).await else { return Err(refused) };
-            list(&pending, topology.level)?;
-            return Err(match pending.obstacle() {
-                Some(obstacle) if obstacle.exit == Exit::Refused => {
-                    Failure { message: format!("the level is not raised: {obstacle}"), ..refused }
-                }
-                _ => refused,
-            });
+    let began = Instant::now();
+    let level = loop {
+        let refused = match raise_from(&client, topology.level, args.to).await {
+            Err(error)
+                if error.refusal().is_some_and(|it| it.cause() == Some(Cause::ConversionUndecided)) =>
+            {
+                Failure::from(error)
+            }
+            answer => break answer?,
+        };
+        // A caller that may not read the journals still has the node's refusal.
+        let Ok(pending) = Pending::read(&client, &topology).await else { return Err(refused) };
+        match pending.obstacle() {
+            // The node that raises may not have applied the last decision in another group yet.
+            None if began.elapsed() < START_PATIENCE => tokio::time::sleep(START_PAUSE).await,
+            Some(obstacle) if obstacle.exit == Exit::Refused => {
+                list(&pending, topology.level)?;
+                return Err(Failure { message: format!("the level is not raised: {obstacle}"), ..refused });
+            }
+            _ => return Err(refused),
         }
-        answer => answer?,
     };
     if args.to != 0 && level > args.to {
         let why = format!("the cluster is at level {level}, and a level is never lowered to {}", args.to);

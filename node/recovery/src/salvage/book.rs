@@ -223,19 +223,17 @@ async fn create_journals(
         if shared > 0 || present.iter().any(|known| known.name == journal.name) {
             continue;
         }
-        let (settings, is_converted) = (lost.settings(), journal.all_rules_from > 0);
+        let settings = lost.settings();
         let is_new = journal.all_rules_from == 1 && settings.rules.declared_accounts;
         if is_new && topology.level < LEVEL.into() {
             // Its entries wait for the raise, which is lost, too.
             continue;
         }
-        // Outside a recovery a node makes only journals with every rule. What those refuse needs a decision.
-        let salvaged = !is_new && !topology.open_recovery.is_empty();
-        let production = salvaged && journal.production_from == 1 && journal.all_rules_from != 1;
-        let accounts = match (production, salvaged && !settings.rules.declared_accounts) {
+        let production = journal.production_from == 1 && journal.all_rules_from != 1;
+        let accounts = match (production, settings.rules.declared_accounts) {
             (true, _) => v1::AccountsRule::DeclaredForProduction,
-            (false, true) => v1::AccountsRule::Free,
-            (false, false) => v1::AccountsRule::Declared,
+            (false, true) => v1::AccountsRule::Declared,
+            (false, false) => v1::AccountsRule::Free,
         };
         let days = if settings.rules.has_sessions { v1::DaysRule::Sessions } else { v1::DaysRule::Labels };
         let request = v1::CreateJournalRequest {
@@ -246,9 +244,9 @@ async fn create_journals(
             accounts: accounts.into(),
             late: journal.late,
             days: days.into(),
-            plain_names: journal.plain_names && !is_converted,
+            plain_names: journal.plain_names,
             production,
-            salvaged,
+            salvaged: !is_new,
         };
         tally.created.push(client.create_journal(request).await?.name);
     }

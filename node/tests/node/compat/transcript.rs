@@ -13,24 +13,32 @@ use serde_json::{Value, json};
 
 use super::books::{self, Books};
 use super::cluster::{Cluster, fixtures, json_values, names_in, retry};
+use super::conversion;
 
 /// Clusters mostly wait, so a test runs several at once. More would starve the tests beside it.
 const CLUSTERS_AT_ONCE: usize = 2;
 
 #[test]
 fn directories_open_with_their_index_and_commands_answer_as_before() {
-    repeat_all(Index::Kept);
+    repeat_all(Pass::Kept);
 }
 
 #[test]
 fn the_log_alone_gives_the_same_answers() {
-    repeat_all(Index::Removed);
+    repeat_all(Pass::WithoutIndex);
+}
+
+#[test]
+fn all_journals_are_converted_and_finish_their_open_work() {
+    repeat_all(Pass::Converted);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Index {
+enum Pass {
     Kept,
-    Removed,
+    WithoutIndex,
+    /// The cluster is raised as soon as it serves. Only the steps that are work follow, until nodes are stopped.
+    Converted,
 }
 
 #[derive(Deserialize)]
@@ -38,6 +46,9 @@ struct Line {
     /// The step is left out when the index is removed.
     #[serde(default)]
     needs_index: bool,
+    /// The step is an import, which waits for the conversion, or it needs what an import has booked.
+    #[serde(default)]
+    needs_conversion: bool,
     #[serde(flatten)]
     step: Step,
 }
@@ -107,45 +118,66 @@ struct Run {
 
 /// What steps leave for later ones.
 struct Noted {
+    is_converted: bool,
     variables: BTreeMap<String, String>,
     books: Option<(books::Options, Books)>,
 }
 
-fn repeat_all(index: Index) {
+fn repeat_all(pass: Pass) {
     let queue = Mutex::new(fixtures().into_iter());
     let next = || queue.lock().expect("the queue").next();
     std::thread::scope(|scope| {
         for _ in 0..CLUSTERS_AT_ONCE {
-            scope.spawn(|| std::iter::from_fn(next).for_each(|fixture| repeat(&fixture, index)));
+            scope.spawn(|| std::iter::from_fn(next).for_each(|fixture| repeat(&fixture, pass)));
         }
     });
 }
 
-fn repeat(fixture: &Path, index: Index) {
+fn repeat(fixture: &Path, pass: Pass) {
     let path = fixture.with_extension("jsonl");
     let text = fs::read_to_string(&path).expect("a transcript");
     let lines = text.lines().map(|line| serde_json::from_str(line).expect("a step"));
-    let is_done = |(_, line): &(usize, Line)| index == Index::Kept || !line.needs_index;
+    let is_done = |(_, line): &(usize, Line)| match pass {
+        Pass::Kept => !line.needs_conversion,
+        Pass::WithoutIndex => !line.needs_conversion && !line.needs_index,
+        Pass::Converted => true,
+    };
     let lines: Vec<_> = (1..).zip(lines).filter(is_done).collect();
     if lines.is_empty() {
         return;
     }
     let mut cluster = Cluster::unpack(fixture);
-    if index == Index::Removed {
+    if pass == Pass::WithoutIndex {
         for node in &cluster.topology.nodes {
             fs::remove_dir_all(cluster.path(&node.name).join("index")).expect("an index");
         }
     }
     let addresses = cluster.topology.nodes.iter().map(|node| (node.name.clone(), node.client.clone()));
-    let mut noted = Noted { variables: addresses.collect(), books: None };
+    let mut noted = Noted { is_converted: false, variables: addresses.collect(), books: None };
     for (number, Line { step, .. }) in lines {
-        if let Err(why) = perform(&mut cluster, &step, &mut noted).and_then(|()| cluster.check_running()) {
-            panic!("{}:{number}, index {index:?}: {why}\n{}", path.display(), cluster.logs());
+        match &step {
+            _ if pass != Pass::Converted => {}
+            Step::Lose {} | Step::Kill { .. } | Step::Pause { .. } if noted.is_converted => break,
+            Step::Run(run) if !conversion::is_work(&run.line) => continue,
+            Step::Metrics { .. } | Step::Bytes { .. } | Step::Remove { .. } => continue,
+            Step::Same { written, .. } if written.starts_with("pack") => continue,
+            _ => {}
+        }
+        let is_due = conversion::last_line_before(fixture)
+            .map_or(matches!(step, Step::Start { .. }), |it| it == number);
+        let mut done = perform(&mut cluster, &step, &mut noted);
+        if pass == Pass::Converted && is_due && !noted.is_converted {
+            done = done.and_then(|()| conversion::convert(&cluster));
+            noted.is_converted = true;
+        }
+        if let Err(why) = done.and_then(|()| cluster.check_running()) {
+            panic!("{}:{number}, {pass:?}: {why}\n{}", path.display(), cluster.logs());
         }
     }
+    assert_eq!(noted.is_converted, pass == Pass::Converted, "{}", path.display());
     assert_eq!(check_indexes_kept(&cluster), Ok(()), "{}\n{}", path.display(), cluster.logs());
     if let Some((options, books)) =
-        noted.books.filter(|_| index == Index::Kept && cluster.path("backup").exists())
+        noted.books.filter(|_| pass == Pass::Kept && cluster.path("backup").exists())
     {
         drop(cluster);
         books::assert_restores(fixture, &options, &books);
@@ -206,7 +238,10 @@ fn perform(cluster: &mut Cluster, step: &Step, noted: &mut Noted) -> Result<(), 
             let fill =
                 |line: String, (name, value): (&String, &String)| line.replace(&format!("{{{name}}}"), value);
             let line = noted.variables.iter().fold(run.line.clone(), fill);
-            let mut check = || check_run(cluster, run, &line).map_err(|why| format!("tercet {line}: {why}"));
+            let mut check = || {
+                check_run(cluster, run, &line, noted.is_converted)
+                    .map_err(|why| format!("tercet {line}: {why}"))
+            };
             // A listing does not wait for the remote site, so the head of a `geo` journal follows a moment after an election.
             let output = if line.starts_with("journal list") { retry(check) } else { check() }?;
             if let Some(name) = &run.variable {
@@ -218,7 +253,7 @@ fn perform(cluster: &mut Cluster, step: &Step, noted: &mut Noted) -> Result<(), 
 }
 
 /// Runs a command, compares what it says, and returns its JSON values as an array.
-fn check_run(cluster: &mut Cluster, run: &Run, line: &str) -> Result<Value, String> {
+fn check_run(cluster: &mut Cluster, run: &Run, line: &str, is_converted: bool) -> Result<Value, String> {
     // The inner error is final.
     let output = retry(|| {
         let ended = cluster.run(line)?;
@@ -241,8 +276,10 @@ fn check_run(cluster: &mut Cluster, run: &Run, line: &str) -> Result<Value, Stri
         let lines = json_values(&text)?;
         check_fields(&run.fields, &fields(&lines)).map(|()| Ok(lines.into()))
     })??;
-    if let Some(name) = &run.values {
-        check_values(&without(recorded(cluster, name), &run.except), &output, "")?;
+    if let Some(name) = run.values.as_ref().filter(|_| !is_converted || conversion::is_compared(line)) {
+        let is_excepted =
+            |field: &str| run.except.contains(field) || is_converted && conversion::is_moved(field);
+        check_values(&without(recorded(cluster, name), &is_excepted), &output, "")?;
     }
     Ok(output)
 }
@@ -252,12 +289,12 @@ fn recorded(cluster: &Cluster, name: &str) -> Value {
     serde_json::from_str(&cluster.read(name)).expect("recorded values")
 }
 
-fn without(value: Value, fields: &BTreeSet<String>) -> Value {
+fn without(value: Value, is_excepted: &dyn Fn(&str) -> bool) -> Value {
     match value {
-        Value::Array(elements) => elements.into_iter().map(|element| without(element, fields)).collect(),
+        Value::Array(elements) => elements.into_iter().map(|element| without(element, is_excepted)).collect(),
         Value::Object(object) => {
-            let kept = object.into_iter().filter(|(key, _)| !fields.contains(key));
-            kept.map(|(key, inner)| (key, without(inner, fields))).collect()
+            let kept = object.into_iter().filter(|(key, _)| !is_excepted(key));
+            kept.map(|(key, inner)| (key, without(inner, is_excepted))).collect()
         }
         other => other,
     }

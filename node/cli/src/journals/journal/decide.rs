@@ -87,7 +87,7 @@ async fn ensure_possible(
             _ if journal.all_rules_from == 0 => continue,
             Choice::AcceptRules | Choice::KeepCity => continue,
             Choice::RaiseClass if is_geo => continue,
-            _ if last_decision(client, name, question).await?.is_some_and(|it| it.0 == choice) => continue,
+            _ if last_decision(client, name, question).await?.0 == Some(choice) => continue,
             _ => format!(
                 "{name} has every rule since seq {}, so {} comes too late: `tercet account limit` changes a floor, and `tercet journal amend` raises the class",
                 journal.all_rules_from,

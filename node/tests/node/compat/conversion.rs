@@ -1,0 +1,70 @@
+//! Decides and raises a release's cluster, and says which steps of its transcript are open work for the converted journals.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::cluster::{Cluster, Ended, json_values, retry};
+
+/// The commands that book something, or that a cluster needs before it can.
+const WORK: &str = "account append balance calendar certs day deliver failback hold import pay rejoin reverse salvage session settle takeover";
+
+/// The line of a transcript after which all members run. None: its first `start`.
+pub(super) fn last_line_before(fixture: &Path) -> Option<usize> {
+    ["de93de6/damaged", "de93de6/degraded", "0e1e82f/recovering"]
+        .iter()
+        .any(|it| fixture.ends_with(it))
+        .then_some(7)
+}
+
+pub(super) fn is_work(line: &str) -> bool {
+    WORK.split(' ').any(|verb| line.split(' ').next() == Some(verb))
+}
+
+/// Whether the answer of a command is compared: it has amounts or verdicts, and nothing that a conversion changes but [`is_moved`] fields.
+pub(super) fn is_compared(line: &str) -> bool {
+    ["balance", "import", "deliver"].iter().any(|verb| line.starts_with(verb))
+}
+
+/// Whether a field may differ after a conversion, whose entries take seqs.
+pub(super) fn is_moved(field: &str) -> bool {
+    field.to_lowercase().ends_with("seq")
+}
+
+/// Fails unless the raise is refused until each journal is decided, and then gives it every rule and keeps its entries.
+pub(super) fn convert(cluster: &Cluster) -> Result<(), String> {
+    let run = |line: &str, who: &str, is_expected: &dyn Fn(&Ended) -> bool| {
+        let certs =
+            if cluster.path("certs").exists() { format!("--certs certs/{who}") } else { String::new() };
+        retry(|| {
+            let ended = cluster.run(&format!("{line} {certs}"))?;
+            if is_expected(&ended) { Ok(ended.stdout) } else { Err(format!("tercet {line}: {ended:?}")) }
+        })
+    };
+    let ask = |line: &str, who: &str| json_values(&run(line, who, &|ended| ended.code == Some(0))?);
+    let mut before = BTreeMap::<String, Vec<Value>>::new();
+    for journal in ask("journal list --json", "gateway")? {
+        let name = journal["name"].as_str().expect("a name");
+        let chain = vec![journal["creationRecord"].clone(), journal["head"].clone()];
+        before.extend((!name.starts_with('_')).then(|| (name.to_owned(), chain)));
+    }
+    run("level raise --json", "ops", &|ended| {
+        ended.code == Some(3) && ended.stderr.contains("conversion-undecided")
+    })?;
+    for name in before.keys() {
+        let answers = "--accept-rules --floors unlimited --class geo --reason upgrade --json";
+        ask(&format!("journal decide --journal {name} {answers}"), "gateway")?;
+    }
+    ask("level raise --json", "ops")?;
+    for (name, chain) in &before {
+        ask(&format!("journal check --journal {name} --json"), "gateway")?;
+        let seq = chain[1]["seq"].as_str().expect("a seq");
+        let journal = ask(&format!("journal show --journal {name} --json"), "gateway")?;
+        let kept = ask(&format!("read --journal {name} --from {seq} --to {seq}"), "gateway")?;
+        if (&journal[0]["creationRecord"], &kept[0]["chainHash"]) != (&chain[0], &chain[1]["chainHash"]) {
+            return Err(format!("{name} had {chain:?}, and has {journal:?} with {kept:?}"));
+        }
+    }
+    Ok(())
+}
