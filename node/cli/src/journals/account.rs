@@ -24,7 +24,6 @@ use tercet_proto::v1::{AccountRule, Consistency};
 use self::declare::{DeclareArgs, declare};
 use self::limits::Limits;
 use self::report::report;
-pub(super) use self::show::currencies_without_floor;
 use self::show::{list, show};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;

@@ -5,7 +5,7 @@ use tercet_clearing::reservations::{Reservations, Reserved};
 use tercet_ledger::floors::DefaultFloors;
 use tercet_proto::json::to_json;
 use tercet_proto::limits::{NO_CEILING, NO_FLOOR};
-use tercet_proto::v1::account_rule::{Role, Status};
+use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::{self, AccountRule, Consistency};
 
 use super::reserving::declared;
@@ -46,19 +46,6 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
         })
         .collect();
     print_table(&accounts, &table(&columns, &rows))
-}
-
-/// The currencies in which a POSITION account that is not closed has no floor of its own.
-pub(crate) fn currencies_without_floor<'j>(rule: &AccountRule, journal: &'j v1::Journal) -> Vec<&'j str> {
-    let is_bank = rule.role() == Role::Position && rule.status() != Status::Closed;
-    let has_floor =
-        |code: &str| rule.limits.iter().any(|limit| limit.currency == code && limit.floor.is_some());
-    journal
-        .currencies
-        .iter()
-        .map(|currency| currency.code.as_str())
-        .filter(|code| is_bank && !has_floor(code))
-        .collect()
 }
 
 pub(super) fn role_text(rule: &AccountRule) -> String {
