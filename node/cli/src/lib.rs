@@ -41,6 +41,7 @@ use recovery::{certificate, drill, epoch, failback, guide, rejoin, salvage, take
 pub use security::keys;
 use security::{access, approval, audit, certs};
 use storage::{archive, backup, inspect, migrate, restore};
+pub use tercet_clearing::conversion;
 pub use tercet_proto::money;
 
 /// A subcommand with its arguments.

@@ -207,7 +207,7 @@ async fn show(
     let certs = pki.map(Pki::client).transpose()?;
     let options = ClientOptions { deadline: DEADLINE, certs, ..ClientOptions::default() };
     let client = Client::connect(cluster.endpoints(), options)?;
-    raise::to(&client, level).await?;
+    raise::to(&client, level, is_migrated).await?;
     let orders = sample::orders().map_err(|error| Failure::failed(error.to_string()))?;
     if is_migrated {
         // Its journal begins without declarations of accounts.
