@@ -64,8 +64,10 @@ class Bench:
         """New nodes with an empty journal, and the leader's address."""
         with Cluster(self.dir / "cluster", tls=False) as cluster:
             leader = cluster.leader()
-            leader.client.create_journal(JOURNAL, durability_class=1)
-            yield cluster, f"127.0.0.1:{leader.client_port}"
+            endpoint = f"127.0.0.1:{leader.client_port}"
+            create = ["journal", "create", JOURNAL, "--currency", "CNY", "--business-date", "2026-01-05", "--endpoint", endpoint]
+            subprocess.run([str(TERCET), *create], stdout=subprocess.DEVNULL, check=True)
+            yield cluster, endpoint
         shutil.rmtree(self.dir / "cluster")
 
     def batches(self, leader: str, *flags: str) -> Any:
@@ -77,10 +79,10 @@ class Bench:
         return json.loads(done.stdout)
 
     def write_file(self) -> str:
-        """The file holds the entries of one run of the batches. Returns the machine in words."""
+        """The file holds the declarations and payments of one run of the batches. Returns the machine in words."""
         with self.cluster() as (_, leader), self.file.open("w") as out:
             machine = self.batches(leader)["machine"]
-            with subprocess.Popen([TERCET, "read", "--journal", JOURNAL, "--endpoint", leader], stdout=subprocess.PIPE) as read:
+            with subprocess.Popen([TERCET, "read", "--journal", JOURNAL, "--from", "2", "--endpoint", leader], stdout=subprocess.PIPE) as read:
                 for line in read.stdout or ():
                     out.write(json.dumps(json.loads(line)["entry"], separators=(",", ":")) + "\n")
                     self.lines += 1
@@ -99,7 +101,7 @@ class Bench:
                 per_second = self.batches(leader, *work.flags)["cases"][0]["entries_per_second"]
             nodes, sender = sum(node.cpu_seconds() for node in cluster) - nodes_before, children_seconds() - sender_before
             client = cluster.leader().client
-            entries = client.call("GetJournal", client.type("GetJournalRequest")(name=JOURNAL)).head.seq
+            entries = client.call("GetJournal", client.type("GetJournalRequest")(name=JOURNAL)).head.seq - 1
             assert entries == self.lines or not work.is_append, f"{entries} of {self.lines} lines were appended"
         return Figures(per_second, sender / entries * 1e6, nodes / entries * 1e6)
 

@@ -32,6 +32,7 @@ QUIET, QUIET_ENTRIES = BANKS[0], 10
 # The most payments in a file. The import is compared with `tercet append` on the first one.
 FILE_ENTRIES = 50_000
 MIB = 1 << 20
+UNSETTLED = ("--anyway=unsettled", "--reason", "a benchmark")
 
 
 class Cost(NamedTuple):
@@ -113,12 +114,13 @@ class Bench:
         self.show(work, cost, cost.seconds / self.read_seconds, "R", most)
 
     def journal(self, name: str = "") -> str:
-        """Makes a journal as `tercet import --init` does."""
+        """Makes a journal whose banks have caps that no day reaches."""
         self.journals += 1
         name = name or f"scratch-{self.journals}"
-        self.text("journal", "create", name, "--currency", "CNY", "--business-date", DAY, "--sessions", "--declared-accounts")
-        self.text("journal", "amend", "--journal", name, "--session-caps")
-        rules = [{"account": bank, "participant": bank, "role": "POSITION"} for bank in BANKS]
+        # The flags name the default, which `import_marks.py` also wants of release 0.5.0.
+        self.text("journal", "create", name, "--currency", "CNY", "--business-date", DAY, "--production", "--class", "geo")
+        limits = [{"currency": "CNY", "floor": str(-(1 << 50))}]
+        rules: list[dict[str, object]] = [{"account": bank, "participant": bank, "role": "POSITION", "limits": limits} for bank in BANKS]
         rules.append({"account": "TERCET", "participant": "TERCET", "role": "SETTLEMENT"})
         lines = (json.dumps({"key": rule["account"], "kind": "ACCOUNT", "businessDate": DAY, "account": rule}) for rule in rules)
         self.text("append", "--journal", name, "--file", "-", stdin="\n".join(lines))
@@ -131,7 +133,7 @@ class Bench:
         for first in range(0, self.entries, FILE_ENTRIES):
             write_message(inbox / f"{first:09}.xml", range(first, min(first + FILE_ENTRIES, self.entries)), self.entries)
         files = sorted(inbox.iterdir())
-        cost = self.measure("import", inbox, "--journal", self.journal("day"), "--answers", self.dir / "answers")
+        cost = self.measure("import", inbox, "--any-sender", "--journal", self.journal("day"), "--answers", self.dir / "answers")
         self.show("import of the day, with answers", cost, self.entries / cost.seconds / 1000, "k/s")
         self.show("its peak memory", None, cost.peak_bytes / MIB, "MiB", most=round(64 + 3 * max(file.stat().st_size for file in files) / MIB))
 
@@ -141,7 +143,7 @@ class Bench:
         payments = [json.dumps(one["entry"]) + "\n" for one in stored if one["entry"]["kind"] == "PAYMENT"][:count]
         assert len(payments) == count, len(payments)
         self.sample.write_text("".join(payments))
-        works = [("append", "--file", self.sample), ("import", files[0], "--answers", self.dir / "answers")]
+        works = [("append", "--file", self.sample), ("import", files[0], "--any-sender", "--answers", self.dir / "answers")]
         costs: list[list[Cost]] = [[], []]
         for turn in range(self.rounds):
             for which in (turn % 2, 1 - turn % 2):
@@ -207,7 +209,7 @@ class Bench:
 
     def queries(self) -> str:
         """Each answer is checked before it is timed. Returns the day hash."""
-        day_hash = str(json.loads(self.text("day", "seal", DAY, "--journal", "day", "--wait", 600, "--json"))["day_hash"])
+        day_hash = str(json.loads(self.text("day", "seal", DAY, "--journal", "day", "--wait", 600, *UNSETTLED, "--json"))["day_hash"])
         number, proof = self.entries // 2 + 1, self.dir / "proof.json"
         statement = ("statement", QUIET, "--from", DAY, "--to", DAY, "--journal", "day", "--json")
         assert len(json.loads(self.text(*statement))["lines"]) == QUIET_ENTRIES

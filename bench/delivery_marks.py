@@ -29,10 +29,10 @@ def measure(dir: Path, options: argparse.Namespace) -> str:
             for _ in range(options.rounds):
                 # A journal records its delivery, so each round needs one of its own.
                 journal = bench.journal()
-                bench.measure("import", inbox.folder, "--journal", journal)
+                bench.measure("import", inbox.folder, "--any-sender", "--journal", journal)
                 deliver = ("deliver", "--journal", journal, "--out", out)
                 shutil.rmtree(out, ignore_errors=True)
-                rounds.append((bench.measure("read", "--journal", journal), bench.measure(*deliver)))
+                rounds.append((bench.measure("read", "--journal", journal), bench.measure(*deliver, "--begin")))
             shutil.rmtree(inbox.folder)
             assert json.loads(bench.text(*deliver, "--json"))["payments"] == 0
             delivered = sum(file.read_bytes().count(b"<CdtTrfTxInf>") for file in out.glob("*/*.xml"))

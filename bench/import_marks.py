@@ -61,12 +61,12 @@ def take_turn(dir: Path, program: Path, history: list[Inbox], works: dict[str, I
             return int(json.loads(bench.text("journal", "show", journal, "--json"))["head"]["seq"]) - len(json.loads(found)["entries"])
 
         for day, inbox in enumerate(history, 1):
-            bench.measure("import", inbox.folder, "--journal", journal)
+            bench.measure("import", inbox.folder, "--any-sender", "--journal", journal)
             bench.text("day", "cut", "--journal", journal, "--closing", inbox.date, "--next", date_of(day))
         costs, seen = [], set[Inbox]()
         for inbox in works.values():
             before = head(inbox.date)
-            costs.append(bench.measure("import", inbox.folder, "--journal", journal, "--answers", dir / "answers"))
+            costs.append(bench.measure("import", inbox.folder, "--any-sender", "--journal", journal, "--answers", dir / "answers"))
             booked = head(inbox.date) - before
             assert booked == (0 if inbox in seen else inbox.payments), f"{program} has booked {booked} of {inbox}"
             seen.add(inbox)

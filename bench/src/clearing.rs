@@ -14,7 +14,7 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
-use tercet_proto::v1::{self, AccountRule, AccountsRule, Cutoff, DaysRule, Entry, LateRule, Limit};
+use tercet_proto::v1::{self, AccountRule, Cutoff, Entry, LateRule, Limit};
 use tokio::task::JoinSet;
 
 use crate::WrongUsage;
@@ -22,6 +22,7 @@ use crate::bed::{Bed, BedArgs, note};
 use crate::kept::Kept;
 use crate::load::{BUSINESS_DATE, CURRENCY};
 use crate::settings::Setup;
+use crate::setup::{declare, journal};
 
 pub(crate) const NEXT_DATE: &str = "2026-01-06";
 const PLAIN: &str = "plain";
@@ -131,12 +132,8 @@ pub(crate) fn run(args: &ClearingArgs) -> Result<()> {
 async fn measure(args: &ClearingArgs, bed: &mut Bed) -> Result<Figures> {
     let client = bed.channels.first().context("no channel")?.clone();
     client.create_journal(journal(PLAIN)).await.context("making the plain journal")?;
-    let rules = v1::CreateJournalRequest {
-        accounts: AccountsRule::Declared.into(),
-        days: DaysRule::Sessions.into(),
-        late: LateRule::Roll.into(),
-        ..journal(CLEARING)
-    };
+    declare(&client, PLAIN, (0..args.participants).map(bank)).await?;
+    let rules = v1::CreateJournalRequest { late: LateRule::Roll.into(), ..journal(CLEARING) };
     client.create_journal(rules).await.context("making the clearing journal")?;
     note("declaring participants and holding payments");
     fill(&client, (0..args.participants).map(declaration)).await?;
@@ -245,16 +242,6 @@ async fn fill(client: &Client, entries: impl Iterator<Item = Entry>) -> Result<(
         answer.context("preparing the clearing journal")?;
     }
     Ok(())
-}
-
-pub(crate) fn journal(name: &str) -> v1::CreateJournalRequest {
-    v1::CreateJournalRequest {
-        name: name.to_owned(),
-        currencies: vec![v1::Currency { code: CURRENCY.to_owned(), digits: Some(2) }],
-        default_class: v1::DurabilityClass::City.into(),
-        business_date: BUSINESS_DATE.to_owned(),
-        ..Default::default()
-    }
 }
 
 pub(crate) fn request(journal: &str, entries: Vec<Entry>) -> v1::AppendRequest {

@@ -46,6 +46,8 @@ const PATIENCE: Duration = Duration::from_secs(180);
 #[derive(Debug, Args)]
 // The other stores get numbered keys and one payload, too.
 #[command(mut_arg("load", |arg| arg.default_value("constant")))]
+// They do not wait for a second site.
+#[command(mut_arg("class", |arg| arg.default_value("city")))]
 pub(crate) struct CompareArgs {
     #[command(flatten)]
     given: Given,

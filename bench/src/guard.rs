@@ -27,8 +27,9 @@ use tercet_proto::v1::{self, DurabilityClass};
 
 use crate::conditions::Conditions;
 use crate::figures::{CaseFigures, Latency};
-use crate::load::{BUSINESS_DATE, CURRENCY, Case, Outcome, Recorder, watched_by};
+use crate::load::{Case, Outcome, Recorder, Work, watched_by};
 use crate::progress::say;
+use crate::setup::{declare, journal};
 use attendance::Attendance;
 use members::Members;
 use space::{Disks, Margin};
@@ -142,7 +143,7 @@ impl Guard {
                 case.work.journals.join(", ")
             ));
         }
-        self.journals = make_journals(client, &case.work.journals).await?;
+        self.journals = make_journals(client, &case.work).await?;
         // Once more, because a journal that existed may raise the class.
         self.check(case).await.with_context(refused)
     }
@@ -247,20 +248,18 @@ impl Guard {
     }
 }
 
-/// Creates the journals of a load. One that exists with the same settings is used again.
-pub(crate) async fn make_journals(client: &Client, names: &[String]) -> Result<Vec<v1::Journal>> {
+/// Creates the journals of a load, and declares its accounts. One that exists with the same settings is used again.
+pub(crate) async fn make_journals(client: &Client, work: &Work) -> Result<Vec<v1::Journal>> {
     let mut journals = Vec::new();
-    for name in names {
-        let request = v1::CreateJournalRequest {
-            name: name.clone(),
-            currencies: vec![v1::Currency { code: CURRENCY.to_owned(), digits: Some(2) }],
-            default_class: DurabilityClass::City.into(),
-            business_date: BUSINESS_DATE.to_owned(),
-            ..Default::default()
-        };
+    for name in &work.journals {
+        let mut request = journal(name);
+        if work.class == DurabilityClass::City {
+            request.set_default_class(DurabilityClass::City);
+        }
         journals.push(
             client.create_journal(request).await.with_context(|| format!("making the journal {name}"))?,
         );
+        declare(client, name, work.account_names()).await?;
     }
     Ok(journals)
 }

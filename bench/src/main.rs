@@ -31,6 +31,7 @@ mod recover;
 mod report;
 mod scratch;
 mod settings;
+mod setup;
 mod strain;
 mod sweep;
 mod switch;

@@ -40,7 +40,7 @@ pub(crate) struct WorkArgs {
     #[arg(long, default_value_t = 256, value_name = "BYTES")]
     pub(crate) payload: usize,
     /// Durability class
-    #[arg(long, value_enum, default_value_t = Class::City)]
+    #[arg(long, value_enum, default_value_t = Class::Geo)]
     class: Class,
     /// Journals, used in turn
     #[arg(long, default_value_t = 1, value_name = "N")]
@@ -164,9 +164,11 @@ impl WorkArgs {
     }
 
     fn work(&self) -> Work {
+        // A journal's class cannot be lowered, so each class has its own.
+        let prefix = if matches!(self.class, Class::City) { "bench-city" } else { "bench" };
         Work {
             load: self.load,
-            journals: (1..=self.journals).map(|number| format!("bench-{number}")).collect(),
+            journals: (1..=self.journals).map(|number| format!("{prefix}-{number}")).collect(),
             payload_bytes: self.payload,
             class: match self.class {
                 Class::City => v1::DurabilityClass::City,
@@ -199,7 +201,7 @@ impl WorkArgs {
 
     /// Creates the journals on nodes of this program's own.
     pub(crate) async fn make_journals(&self, client: &Client) -> Result<()> {
-        guard::make_journals(client, &self.work().journals).await.map(drop)
+        guard::make_journals(client, &self.work()).await.map(drop)
     }
 }
 

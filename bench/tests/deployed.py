@@ -26,7 +26,7 @@ def bench(*arguments, code=0):
 
 def nvme(cluster, out, *more):
     endpoints = ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)
-    return ["nvme", "--endpoints", endpoints, "--rate", 400, "--seconds", 1, "--out", cluster.dir / out, *more]
+    return ["nvme", "--endpoints", endpoints, "--rate", 400, "--seconds", 1, "--class", "city", "--out", cluster.dir / out, *more]
 
 
 def report(cluster, out):
@@ -85,7 +85,8 @@ def the_link_is_named(cluster):
     for case in run["measurements"]:
         assert all(node["metrics"]["flushes_per_second"] > 0 for node in case["nodes"]), case["nodes"]
     found, appended = journals(cluster), sum(case["appended"] for case in run["measurements"])
-    assert found == {"bench-nvme": appended}, (found, appended)
+    # The rules, and the declarations of the load's accounts.
+    assert found == {"bench-nvme": 1 + 1_000 + appended}, (found, appended)
     assert [node.status().start for node in cluster] == processes
 
 
@@ -93,7 +94,7 @@ def a_context_serves_without_any_file(cluster):
     config = cluster.dir / "config.toml"
     config.write_text(f'[contexts.it]\nendpoints = ["127.0.0.1:{cluster["b1"].client_port}"]\ncerts = "certs/svc-trial"\njournal = "real"\n')
     os.environ["TERCET_CONFIG"] = str(config)
-    bench("nvme", "--context", "it", "--rate", 400, "--seconds", 1, "--out", cluster.dir / "second")
+    bench("nvme", "--context", "it", "--class", "city", "--rate", 400, "--seconds", 1, "--out", cluster.dir / "second")
     run, page = report(cluster, "second")
     assert run["bottleneck"]["cause"]["kind"] == "round_trip", run["bottleneck"]
     assert "Without --topology" in page and "No disk floor is known of a1, a2, b1, b2, c1" in page

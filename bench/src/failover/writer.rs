@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::load::{BUSINESS_DATE, CURRENCY};
+use crate::setup::{declare, journal};
 
 const JOURNAL: &str = "failover";
 const PAYLOAD_BYTES: usize = 256;
@@ -48,14 +49,8 @@ pub(crate) struct Writer {
 impl Writer {
     /// Creates the journal and begins to write.
     pub(crate) async fn start(client: Client) -> Result<Self> {
-        let request = v1::CreateJournalRequest {
-            name: JOURNAL.to_owned(),
-            currencies: vec![v1::Currency { code: CURRENCY.to_owned(), digits: Some(2) }],
-            default_class: v1::DurabilityClass::City.into(),
-            business_date: BUSINESS_DATE.to_owned(),
-            ..Default::default()
-        };
-        client.create_journal(request).await.context("making the journal")?;
+        client.create_journal(journal(JOURNAL)).await.context("making the journal")?;
+        declare(&client, JOURNAL, ["PAYER", "PAYEE"].map(str::to_owned).into_iter()).await?;
         let state = Arc::<Mutex<State>>::default();
         let (told, answered) = watch::channel(None);
         let task = tokio::spawn(write(client, state.clone(), told));
@@ -111,7 +106,6 @@ async fn write(client: Client, state: Arc<Mutex<State>>, told: watch::Sender<Opt
         let request = v1::AppendRequest {
             journal: JOURNAL.to_owned(),
             entries: vec![entry(number, payload.clone())],
-            durability_class: v1::DurabilityClass::City.into(),
             ..Default::default()
         };
         let sent = Instant::now();

@@ -32,7 +32,8 @@ async fn concurrently<T>(calls: impl Iterator<Item = impl Future<Output = Result
 
 pub(super) async fn journals(run: &Run<'_>, count: usize) -> Result<()> {
     let names: Vec<_> = (0..count).map(|number| format!("journal-{number:04}")).collect();
-    let all = run.step("create", concurrently(names.iter().map(|name| Journal::create(run, name)))).await?;
+    let all =
+        run.step("create", concurrently(names.iter().map(|name| Journal::create(run, name, BANKS)))).await?;
     let payments = || (0..PAYMENTS_PER_JOURNAL).map(|number| payment(number, BANKS));
     run.step("append", concurrently(all.iter().map(|journal| journal.book(BATCH, payments())))).await?;
     let list = async {
@@ -96,10 +97,11 @@ async fn seal_at_all_nodes(run: &Run<'_>, journals: &[Journal]) -> Result<()> {
 }
 
 pub(super) async fn tails(run: &Run<'_>, count: usize) -> Result<()> {
-    let journal = Journal::create(run, "tails").await?;
+    let journal = Journal::create(run, "tails", BANKS).await?;
     let connections = try_join_all((0..TAIL_CALLERS).map(|caller| run.connect(caller))).await?;
     let open = async |number: usize| {
-        let request = v1::TailRequest { journal: journal.name.clone(), from_seq: 1, ..Default::default() };
+        let request =
+            v1::TailRequest { journal: journal.name.clone(), from_seq: journal.first, ..Default::default() };
         anyhow::Ok(connections[number % TAIL_CALLERS].clone().tail(request).await?.into_inner())
     };
     let mut tails = run.step("open", try_join_all((0..count).map(open))).await?;
@@ -123,7 +125,7 @@ async fn follow(tail: &mut Streaming<v1::ReadResponse>, expected: &[v1::Entry]) 
 }
 
 pub(super) async fn listings(run: &Run<'_>, count: usize) -> Result<()> {
-    let journal = Journal::create(run, "listings").await?;
+    let journal = Journal::create(run, "listings", LISTED_ACCOUNTS).await?;
     journal.open_accounts(LISTED_ACCOUNTS).await?;
     let open = async |caller: usize| {
         let request = v1::StreamBalancesRequest { journal: journal.name.clone(), ..Default::default() };
@@ -131,7 +133,7 @@ pub(super) async fn listings(run: &Run<'_>, count: usize) -> Result<()> {
     };
     let listings = run.step("open", try_join_all((0..count).map(open))).await?;
     // The listings must not show these payments, so they go into the checksum of another handle.
-    let writer = Journal::create(run, &journal.name).await?;
+    let writer = Journal::create(run, &journal.name, 0).await?;
     let payments = (0..BATCH).map(|number| payment(number, LISTED_ACCOUNTS));
     run.step("pay while they are open", writer.book(BATCH, payments)).await?;
     let read = async |listing: Streaming<v1::GetBalancesResponse>| {
@@ -144,12 +146,13 @@ pub(super) async fn accounts(run: &Run<'_>, count: usize) -> Result<()> {
     // The last fifth of the limit is reserved for small journals.
     let large = count / 5 * 4 - PAYER_ACCOUNTS;
     let rest = count - large - PAYER_ACCOUNTS;
-    let journal = Journal::create(run, "large").await?;
+    let journal = run.step("declare one journal's", Journal::create(run, "large", large)).await?;
     run.step("fill one journal", journal.open_accounts(large)).await?;
     let fill_small = async {
         let journals = rest.div_ceil(FEW_ACCOUNTS - 1);
         for at in 0..journals {
-            Journal::create(run, &format!("small-{at}")).await?.open_accounts((rest + at) / journals).await?;
+            let count = (rest + at) / journals;
+            Journal::create(run, &format!("small-{at}"), count).await?.open_accounts(count).await?;
         }
         Ok(())
     };

@@ -4,15 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use tercet_proto::limits::MAX_CURRENCIES;
-use tercet_proto::v1::AccountsRule::{Declared, DeclaredForProduction};
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
 use tercet_proto::v1::{self, AccountRule, Amendment, Entry};
 
-use super::journal::{AMOUNT, BATCH, Journal, check, hold, payout, resolution};
+use super::journal::{AMOUNT, BANKS, BATCH, Journal, check, hold, payout, resolution};
 use super::measure::Run;
-use crate::clearing::{bank, declaration, entry};
+use crate::clearing::{CAP, bank, declaration, entry};
 use crate::load::{BUSINESS_DATE, CURRENCY};
 use crate::switch::journal::uetr;
 
@@ -26,20 +25,15 @@ const SESSIONS: u32 = 4;
 const SINGLES: usize = 100;
 
 pub(super) async fn participants(run: &Run<'_>, banks: usize) -> Result<()> {
-    let plain = Journal::with_accounts(run, "plain", Declared).await?;
-    Day { run, journal: &plain, banks, currencies: &[CURRENCY] }.clear().await?;
-    // It has session caps, and the leader plans each PREPARED again to look for doubts.
-    let production = Journal::with_accounts(run, "production", DeclaredForProduction).await?;
-    Day { run, journal: &production, banks, currencies: &[CURRENCY] }.clear().await
+    let journal = &Journal::create(run, "participants", 0).await?;
+    Day { run, journal, banks, currencies: &[CURRENCY] }.clear().await
 }
 
 pub(super) async fn currencies(run: &Run<'_>, count: usize) -> Result<()> {
-    let journal = &Journal::with_accounts(run, "session-caps", Declared).await?;
+    let journal = &Journal::create(run, "currencies", 0).await?;
     let currencies = &CURRENCIES[..count];
     let added = currencies[1..].iter().map(|code| v1::Currency { code: (*code).to_owned(), digits: Some(2) });
-    journal
-        .amend(Amendment { add_currencies: added.collect(), session_caps: true, ..Default::default() })
-        .await?;
+    journal.amend(Amendment { add_currencies: added.collect(), ..Default::default() }).await?;
     Day { run, journal, banks: 1_000, currencies }.clear().await
 }
 
@@ -83,7 +77,19 @@ impl Day<'_> {
             AccountRule { account: "HOUSE".to_owned(), role: Role::Settlement.into(), ..Default::default() };
         let house =
             Entry { body: Some(Body::Account(Box::new(house))), ..entry("house".to_owned(), Kind::Account) };
-        self.journal.book(BATCH, (0..self.banks).map(declaration).chain([house])).await.map(drop)
+        let capped = |number| {
+            let mut entry = declaration(number);
+            if let Some(Body::Account(rule)) = &mut entry.body {
+                let cap = |code: &&str| v1::Limit {
+                    currency: (*code).to_owned(),
+                    floor: Some(-CAP),
+                    ceiling: None,
+                };
+                rule.limits = self.currencies.iter().map(cap).collect();
+            }
+            entry
+        };
+        self.journal.book(BATCH, (0..self.banks).map(capped).chain([house])).await.map(drop)
     }
 
     /// Every second bank pays the next one. A session's payees pay in the next session, which is a risk for the plan to find.
@@ -153,7 +159,7 @@ impl Day<'_> {
 }
 
 pub(super) async fn holds(run: &Run<'_>, count: usize) -> Result<()> {
-    let journal = Journal::create(run, "holds").await?;
+    let journal = Journal::create(run, "holds", BANKS).await?;
     let expiring = |number| Entry { expires_on: BUSINESS_DATE.to_owned(), ..hold(number) };
     let begin = Instant::now();
     let receipts = run.step("reserve", journal.book(BATCH, (0..count).map(expiring))).await?;
@@ -196,7 +202,7 @@ pub(super) async fn holds(run: &Run<'_>, count: usize) -> Result<()> {
 
 /// Reserves holds while their time-out is shortened, so that all are due within a second after `due_in`.
 async fn time_out(run: &Run<'_>, count: usize, due_in: Duration) -> Result<()> {
-    let journal = Journal::create(run, "timeouts").await?;
+    let journal = Journal::create(run, "timeouts", BANKS).await?;
     let due = Instant::now() + due_in;
     let reserve = async {
         for first in (0..count).step_by(BATCH) {

@@ -13,12 +13,13 @@ use tercet_proto::client::Client;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
-use tercet_proto::v1::{self, AccountsRule, AppendRequest, Consistency, DaysRule, Entry, Receipt};
+use tercet_proto::v1::{self, AppendRequest, Consistency, Entry, Receipt};
 
 use super::measure::Run;
 pub(super) use super::payments::{AMOUNT, payment};
-use crate::clearing::{NEXT_DATE, bank, cutoff, entry, journal};
+use crate::clearing::{NEXT_DATE, bank, cutoff, entry};
 use crate::load::{BUSINESS_DATE, CURRENCY};
+use crate::setup::{append_waiving, declare, journal};
 
 /// Entries of a request that fills a journal.
 pub(super) const BATCH: usize = 8_000;
@@ -74,22 +75,27 @@ pub(super) struct Journal {
     client: Client,
     /// The seq of the last acknowledged entry.
     pub(super) head: Cell<u64>,
+    /// The first seq behind its rules and declarations.
+    pub(super) first: u64,
     checksum: Cell<i128>,
 }
 
 impl Journal {
-    pub(super) async fn create(run: &Run<'_>, name: &str) -> Result<Self> {
-        Self::with_accounts(run, name, AccountsRule::Free).await
+    /// A journal in which the first `banks` banks have accounts.
+    pub(super) async fn create(run: &Run<'_>, name: &str, banks: usize) -> Result<Self> {
+        Self::with_accounts(run, name, (0..banks).map(bank)).await
     }
 
-    pub(super) async fn with_accounts(run: &Run<'_>, name: &str, rule: AccountsRule) -> Result<Self> {
-        let rules = v1::CreateJournalRequest {
-            accounts: rule.into(),
-            days: DaysRule::Sessions.into(),
-            ..journal(name)
-        };
-        let name = Box::pin(run.client.create_journal(rules)).await.context("creating a journal")?.name;
-        Ok(Self { name, client: run.client.clone(), head: Cell::new(0), checksum: Cell::new(0) })
+    pub(super) async fn with_accounts(
+        run: &Run<'_>,
+        name: &str,
+        accounts: impl Iterator<Item = String>,
+    ) -> Result<Self> {
+        let made = Box::pin(run.client.create_journal(journal(name))).await.context("creating a journal")?;
+        let head =
+            declare(&run.client, name, accounts).await?.unwrap_or(made.head.map_or(0, |head| head.seq));
+        let client = run.client.clone();
+        Ok(Self { name: made.name, client, head: Cell::new(head), first: head + 1, checksum: Cell::new(0) })
     }
 
     pub(super) fn request(&self, entries: Vec<Entry>) -> AppendRequest {
@@ -142,9 +148,8 @@ impl Journal {
 
     async fn control(&self, kind: Kind, date: &str, body: Body) -> Result<()> {
         let key = format!("control-{}", self.head.get());
-        self.book(1, [Entry { body: Some(body), business_date: date.to_owned(), ..entry(key, kind) }])
-            .await
-            .map(drop)
+        let entries = vec![Entry { body: Some(body), business_date: date.to_owned(), ..entry(key, kind) }];
+        self.record(&entries, &append_waiving(&self.client, self.request(entries.clone())).await?)
     }
 
     pub(super) async fn amend(&self, amendment: v1::Amendment) -> Result<()> {
@@ -245,17 +250,20 @@ impl Journal {
         Ok(stored.fate.map(|fate| fate.state()))
     }
 
-    /// Reads the whole journal, and expects these entries.
+    /// Reads all that follows the declarations, and expects these entries.
     pub(super) async fn read(&self, mut expected: impl Iterator<Item = Entry>) -> Result<()> {
-        let mut entries =
-            self.client.read(v1::ReadRequest { journal: self.name.clone(), ..Default::default() });
+        let mut entries = self.client.read(v1::ReadRequest {
+            journal: self.name.clone(),
+            from_seq: self.first,
+            ..Default::default()
+        });
         while let Some(stored) = entries.try_next().await? {
             ensure!(stored.entry == expected.next(), "entry {} is not what was sent", stored.seq);
         }
         check("entries missing", expected.count(), 0)
     }
 
-    /// Creates at least two accounts by posting to each of them once.
+    /// Posts once to each of the first `count` accounts, which are at least two.
     pub(super) async fn open_accounts(&self, count: usize) -> Result<()> {
         let entries = count.div_ceil(100);
         let nth = |at: usize| payout(format!("open-{at}"), (at..count).step_by(entries).map(bank), CURRENCY);

@@ -17,8 +17,9 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::payments::payment;
 use crate::bed::Bed;
-use crate::clearing::{journal, request};
+use crate::clearing::{bank, request};
 use crate::machine::mebibytes;
+use crate::setup::{declare, journal};
 use crate::strain::{statuses, terms};
 
 /// The payer's journal.
@@ -137,13 +138,17 @@ pub(super) async fn measure(
     let client = Client::connect(endpoints.clone(), options)?;
     client.list_journals(Consistency::Linearizable).await.context("waiting for the leaders of all groups")?;
     client.create_journal(journal(PAYER)).await.context("creating the payer's journal")?;
+    let head = declare(&client, PAYER, (0..PAYER_ACCOUNTS).map(bank)).await?.unwrap_or_default();
     let terms_before = stable_terms(bed).await?;
     bed.find_leader().await?;
     let before = bed.nodes.usage()?;
 
     let (running, stop) = oneshot::channel();
-    let payer = tokio::task::spawn_blocking(|| {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(pay(endpoints, running))
+    let payer = tokio::task::spawn_blocking(move || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(pay(endpoints, head, running))
     });
     let run = Run { bed, client, steps: RefCell::default() };
     tokio::time::sleep(WARM_UP).await;
@@ -175,7 +180,11 @@ async fn stable_terms(bed: &Bed) -> Result<u64> {
 }
 
 /// Makes one payment after the other until the receiver of `running` is dropped. A payment that is unanswered then counts until then.
-async fn pay(endpoints: Vec<String>, mut running: oneshot::Sender<()>) -> Result<Vec<Range<Instant>>> {
+async fn pay(
+    endpoints: Vec<String>,
+    head: u64,
+    mut running: oneshot::Sender<()>,
+) -> Result<Vec<Range<Instant>>> {
     let client = Client::connect(endpoints, ClientOptions { deadline: STEP_TIMEOUT, ..Default::default() })?;
     let mut payments = Vec::new();
     while !running.is_closed() {
@@ -184,7 +193,7 @@ async fn pay(endpoints: Vec<String>, mut running: oneshot::Sender<()>) -> Result
         tokio::select! {
             answer = client.append(request(PAYER, vec![payment(number, PAYER_ACCOUNTS)])) => {
                 let receipt = answer?.receipts.pop().context("no receipt")?;
-                ensure!(receipt.seq == number as u64 && receipt.refused.is_none(), "payment {number}: {receipt:?}");
+                ensure!(receipt.seq == head + number as u64 && receipt.refused.is_none(), "payment {number}: {receipt:?}");
             }
             () = running.closed() => {}
         }

@@ -59,7 +59,7 @@ fn record_all(
 }
 
 pub(super) async fn requests(run: &Run<'_>, count: usize, scale: Scale) -> Result<()> {
-    let journal = Journal::create(run, "requests").await?;
+    let journal = Journal::create(run, "requests", scale.apply(MAX_CONDITIONS).max(BANKS)).await?;
     let all: Vec<_> =
         (0..6).map(|at| filled(&journal, at * count, count, scale.apply(MAX_REQUEST_BYTES))).collect();
     let receipts = run.step("Append", journal.append(all[0].clone())).await?;
@@ -107,7 +107,6 @@ pub(super) async fn requests(run: &Run<'_>, count: usize, scale: Scale) -> Resul
         Condition::EntryKept(EntryKept { key, seq, content_hash })
     };
     run.step("conditions on entries", conditional(3, &exists)).await?;
-    journal.amend(v1::Amendment { unique_references: true, ..Default::default() }).await?;
     let originals = run.step("unique references", journal.append(payments(4))).await?;
     let mut again = payments(4);
     again.entries.iter_mut().for_each(|entry| entry.key.push_str("-again"));
@@ -117,8 +116,8 @@ pub(super) async fn requests(run: &Run<'_>, count: usize, scale: Scale) -> Resul
 }
 
 pub(super) async fn entries(run: &Run<'_>, postings: usize, scale: Scale) -> Result<()> {
-    let journal = Journal::create(run, "entries").await?;
     let account = |number: usize| format!("{number:A>0$}", scale.apply(MAX_ACCOUNT_BYTES));
+    let journal = Journal::with_accounts(run, "entries", (0..postings).map(account)).await?;
     let large = |number: usize, kind: Kind| {
         let key = format!("{number:k>0$}", scale.apply(MAX_KEY_BYTES));
         let payload = payload(number, scale.apply(MAX_PAYLOAD_BYTES));
@@ -150,7 +149,7 @@ pub(super) async fn entries(run: &Run<'_>, postings: usize, scale: Scale) -> Res
 }
 
 pub(super) async fn lookups(run: &Run<'_>, count: usize) -> Result<()> {
-    let journal = Journal::create(run, "lookups").await?;
+    let journal = Journal::create(run, "lookups", BANKS).await?;
     let holds = journal.book(BATCH, (0..SEARCHED).map(hold)).await?;
     let wanted = || (0..count).map(|at| at * (SEARCHED / count));
     let posts = journal.book(BATCH, wanted().map(|at| resolution(&holds[at], hold(at).postings))).await?;

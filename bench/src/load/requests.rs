@@ -61,6 +61,15 @@ pub(crate) struct Work {
 }
 
 impl Work {
+    /// Every account that the load posts to.
+    pub(crate) fn account_names(&self) -> impl Iterator<Item = String> + use<> {
+        let (prefixes, count) = match self.load {
+            Load::Realistic => (&["account"][..], self.accounts.max(2)),
+            Load::Constant => (&["payer", "payee"][..], self.accounts),
+        };
+        (0..count).flat_map(move |number| prefixes.iter().map(move |prefix| format!("{prefix}-{number}")))
+    }
+
     /// The approximate size of an entry in the log.
     pub(crate) fn entry_bytes(&self) -> usize {
         self.payload_bytes
@@ -250,6 +259,7 @@ mod tests {
                 }
             }
             assert_eq!((keys.len(), journals.len(), payloads.len()), (600, 2, payloads_used));
+            assert!(accounts.is_subset(&case.work.account_names().collect()));
             assert!(accounts_used.contains(&accounts.len()), "{} accounts", accounts.len());
         }
     }

@@ -78,7 +78,7 @@ pub(super) struct DeployedArgs {
     #[arg(long, value_name = "FILE", num_args = 1..)]
     hosts: Vec<PathBuf>,
     /// The durability class of the rates
-    #[arg(long, value_enum, default_value_t = Class::City)]
+    #[arg(long, value_enum, default_value_t = Class::Geo)]
     class: Class,
     /// No higher rate is tried [default: four times --rate]
     #[arg(long, value_name = "PER_SECOND", value_parser = super::rate)]

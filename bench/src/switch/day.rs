@@ -94,7 +94,8 @@ impl Day {
         );
         std::fs::write(&file, format!("id,date,from,to,amount,currency,uetr\n{row}\n"))
             .with_context(|| file.clone())?;
-        let (answer, import) = program.timed(bed, name, &["import", &file]).await?;
+        std::fs::write(format!("{file}.done"), "").with_context(|| format!("the marker of {file}"))?;
+        let (answer, import) = program.timed(bed, name, &["import", &file, "--any-sender"]).await?;
         let booked = self.journal.find(number, false).await?;
         ensure!(
             matches!(&booked[..], [one] if one.refused.is_none()),
@@ -173,7 +174,8 @@ async fn seal(args: &SwitchArgs, program: &Program, bed: &mut Bed, rate: u32) ->
     bed.find_leader().await?;
     day.cut_off().await?;
     let journal = &day.journal;
-    let sealing = program.timed(bed, journal.name, &["day", "seal", BUSINESS_DATE, "--close-late"]);
+    let words = ["day", "seal", BUSINESS_DATE, "--close-late", "--anyway=unsettled", "--reason=a benchmark"];
+    let sealing = program.timed(bed, journal.name, &words);
     let ((answer, took), _) = journal.beside_payments(rate, args.day, day.date, sealing).await?;
     ensure!(
         answer["different"].as_array().is_some_and(Vec::is_empty),

@@ -12,10 +12,11 @@ use futures::{StreamExt, TryStreamExt};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
-use tercet_proto::v1::{self, AccountRule, AccountsRule, Amendment, DaysRule, Entry, Receipt};
+use tercet_proto::v1::{self, AccountRule, Amendment, Entry, Receipt};
 
 use crate::bed::Bed;
-use crate::clearing::{declaration, entry, journal, transfer};
+use crate::clearing::{declaration, entry, transfer};
+use crate::setup::journal;
 
 /// The banks that pay each other. One more is declared, and takes no part in the numbered payments.
 pub(super) const BANKS: usize = 500;
@@ -40,7 +41,7 @@ pub(super) fn payment(kind: Kind, number: usize) -> Entry {
     Entry { postings: postings(number), references, ..entry(key, kind) }
 }
 
-/// A journal with sessions, session caps and declared accounts.
+/// A journal with banks and a clearing house.
 #[derive(Clone)]
 pub(super) struct Journal {
     pub(super) name: &'static str,
@@ -50,10 +51,7 @@ pub(super) struct Journal {
 impl Journal {
     pub(super) async fn create(bed: &Bed, name: &'static str) -> Result<Self> {
         let this = Self { name, channels: bed.channels.clone() };
-        let (accounts, days) = (AccountsRule::Declared.into(), DaysRule::Sessions.into());
-        let rules = v1::CreateJournalRequest { accounts, days, ..journal(name) };
-        this.client(0).create_journal(rules).await.context("creating the journal")?;
-        this.amend("caps", Amendment { session_caps: true, ..Default::default() }).await?;
+        this.client(0).create_journal(journal(name)).await.context("creating the journal")?;
         let (account, participant) = ("TERCET".to_owned(), "TERCET".to_owned());
         let house = AccountRule { account, participant, role: Role::Settlement.into(), ..Default::default() };
         let house =
@@ -84,10 +82,9 @@ impl Journal {
         Ok(())
     }
 
-    /// Makes references unique, and lets later holds time out. A value that was set before has no effect.
+    /// Lets later holds time out. A value that was set before has no effect.
     pub(super) async fn set_timeout(&self, seconds: u32) -> Result<()> {
-        let rules =
-            Amendment { unique_references: true, hold_timeout_seconds: Some(seconds), ..Default::default() };
+        let rules = Amendment { hold_timeout_seconds: Some(seconds), ..Default::default() };
         self.amend(&format!("timeout-{seconds}"), rules).await.context("setting the time-out of holds")
     }
 

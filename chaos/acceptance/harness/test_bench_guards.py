@@ -10,7 +10,7 @@ import subprocess
 import sys
 
 import pytest
-from kit import GEO, LONG_RTT_MS, Cluster, eventually, wait_for
+from kit import GEO, LONG_RTT_MS, SETUP_SEQS, Cluster, eventually, wait_for
 from kit.surroundings import BENCH
 
 pytestmark = [pytest.mark.long, pytest.mark.stage("bench")]
@@ -22,6 +22,8 @@ BUDGET = 300
 # A busy machine must not make the cluster degrade while its remote site is there.
 ADAPTIVE = f'[durability]\ngeo_regime = "adaptive"\ndegrade_after_ms = 8000\nbudget = {{ entries = {BUDGET}, seconds = 3600 }}'
 MIB = 1 << 20
+# The rules of a journal, and the declarations of a load's accounts.
+SETUP = 1 + 1_000
 
 
 def five_nodes(dir, **how):
@@ -54,7 +56,7 @@ def start_load(cluster, line, cwd):
     """Starts the benchmark, and waits until it appends."""
     before = sum(appended(cluster).values())
     process = start(cluster, line, cwd)
-    wait_for("the load has begun", lambda: process.poll() is not None or sum(appended(cluster).values()) > before + 5, pause=0.2)
+    wait_for("the load has begun", lambda: process.poll() is not None or sum(appended(cluster).values()) > before + SETUP + 5, pause=0.2)
     assert process.poll() is None, process.communicate()
     return process
 
@@ -89,7 +91,7 @@ def test_nvme_shows_no_round_trip_to_a_dead_node_and_warns_of_other_load(dir):
         # At once, while the leader still remembers its round trips to the dead nodes.
         with subprocess.Popen([sys.executable, "-c", "while True: pass"]) as neighbour:
             try:
-                _, said = bench(cluster, f"nvme --rate 100 --max-rate 100 --seconds 1 {ANY_LATENCY} --out page", dir)
+                _, said = bench(cluster, f"nvme --class city --rate 100 --max-rate 100 --seconds 1 {ANY_LATENCY} --out page", dir)
             finally:
                 neighbour.kill()
         run = json.loads((dir / "page/report.json").read_text())
@@ -106,9 +108,9 @@ def test_results_name_the_nodes_that_answered(dir):
         out, _ = bench(cluster, f"cluster --rate 10 --seconds 1 {BRIEF}", dir)
         assert "cluster outside of 5 nodes elsewhere" in out
         cluster.kill("b2", "c1")
-        out, _ = bench(cluster, f"sweep --from 10 --to 10 --seconds 2 {BRIEF} {ANY_LATENCY}", dir)
+        out, _ = bench(cluster, f"sweep --class city --from 10 --to 10 --seconds 2 {BRIEF} {ANY_LATENCY}", dir)
         assert "of 3 nodes" in out and "b2, c1 did not" in out and "of 5 nodes" not in out
-        report = json.loads(bench(cluster, f"cluster --rate 10 --seconds 2 {BRIEF} --json", dir)[0])
+        report = json.loads(bench(cluster, f"cluster --class city --rate 10 --seconds 2 {BRIEF} --json", dir)[0])
     seen = report["cases"][0]["conditions"]
     assert (seen["answering"], seen["absent"], seen["lost"]) == (["a1", "a2", "b1"], ["b2", "c1"], [])
     assert "of 3 nodes" in report["nodes"] and seen["receipts"] == {"city": 20, "geo": 0, "degraded": 0, "alone": 0}
@@ -166,7 +168,7 @@ def test_no_load_fills_the_disks(dir):
         bench(cluster, f"cluster --rate 10 --seconds 2 {BRIEF}", dir)
         _, said = bench(cluster, f"cluster --clients 0 --batch 20 --batch-clients 1 --payload 8000 --seconds 200 {BRIEF}", dir, code=1)
         assert "was stopped: the disk is too full" in said, said
-        assert pay(cluster, "after").seq == 2
+        assert pay(cluster, "after").seq == SETUP_SEQS + 2
         assert not any("DISK_FULL" in node.said() for node in cluster)
 
 

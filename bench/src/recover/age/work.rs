@@ -11,13 +11,14 @@ use tercet_proto::client::Client;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
-use tercet_proto::v1::{self, AccountsRule, Cutoff, DaySeal, DaysRule, Entry, Link, Receipt, SessionClose};
+use tercet_proto::v1::{self, Cutoff, DaySeal, Entry, Link, Receipt, SessionClose};
 use time::macros::format_description;
 use time::{Date, Duration};
 use tokio::task::JoinSet;
 
-use crate::clearing::{CAP, declaration, entry, journal, request, transfer};
+use crate::clearing::{CAP, declaration, entry, request, transfer};
 use crate::load::BUSINESS_DATE;
+use crate::setup::{append_waiving, journal};
 
 const JOURNAL: &str = "aging";
 const PARTICIPANTS: usize = 100;
@@ -60,9 +61,7 @@ impl Load {
     /// Makes the journal and declares its participants.
     pub(super) async fn begin(work: Work, clients: &[Client], batch: usize) -> Result<Self> {
         let client = clients.first().context("no client")?;
-        let (accounts, days) = (AccountsRule::Declared.into(), DaysRule::Sessions.into());
-        let rules = v1::CreateJournalRequest { accounts, days, ..journal(JOURNAL) };
-        client.create_journal(rules).await.context("making the journal")?;
+        client.create_journal(journal(JOURNAL)).await.context("making the journal")?;
         book(client, (0..PARTICIPANTS).map(declaration).collect(), 0).await?;
         Ok(Self { work, clients: clients.to_vec(), batch, done: 0 })
     }
@@ -154,19 +153,22 @@ fn date(day: usize) -> Result<String> {
 async fn live_day(client: &Client, day: usize) -> Result<()> {
     let (today, next) = (date(day)?, date(day + 1)?);
     let dated = |entry| Entry { business_date: today.clone(), ..entry };
-    let control = |kind: Kind, body| {
-        vec![dated(Entry { body: Some(body), ..entry(format!("{}-{today}", kind.as_str_name()), kind) })]
+    // The dates may lie in the future, and nobody settles them.
+    let control = async |kind: Kind, body| {
+        let step =
+            dated(Entry { body: Some(body), ..entry(format!("{}-{today}", kind.as_str_name()), kind) });
+        append_waiving(client, v1::AppendRequest { on_refusal: 0, ..request(JOURNAL, vec![step]) }).await
     };
     let numbers = day * PARTICIPANTS..(day + 1) * PARTICIPANTS;
     book(client, numbers.map(|number| dated(payment(Kind::Payment, number, AMOUNT))).collect(), 0).await?;
     let cutoff = Cutoff { closing: today.clone(), next, session: 0 };
-    book(client, control(Kind::Cutoff, Body::Cutoff(Box::new(cutoff))), 0).await?;
+    control(Kind::Cutoff, Body::Cutoff(Box::new(cutoff))).await?;
     // Each cut-off opens the next date's session, and then the late one.
     let late = SessionClose { number: u32::try_from(2 * day + 3)? };
-    book(client, control(Kind::Session, Body::Session(Box::new(late))), 0).await?;
+    control(Kind::Session, Body::Session(Box::new(late))).await?;
     let asked = v1::GetDayRequest { journal: JOURNAL.to_owned(), date: today.clone(), ..Default::default() };
     let frozen = client.day(&asked, &|_| ()).await?.day.context("the answer has no day")?;
     let seal =
         DaySeal { date: frozen.date, day_hash: frozen.day_hash, previous_day_hash: frozen.previous_day_hash };
-    book(client, control(Kind::DaySeal, Body::DaySeal(Box::new(seal))), 0).await.map(drop)
+    control(Kind::DaySeal, Body::DaySeal(Box::new(seal))).await.map(drop)
 }

@@ -1,6 +1,8 @@
 //! Reads a session's positions, the sessions around it, and how much of their debit caps accounts have used.
 
-use tercet_proto::limits::{DEFAULT_JOURNAL_PAGE, MAX_ACCOUNT_PAGE, MAX_BALANCE_PAGE, MAX_JOURNAL_PAGE};
+use tercet_proto::limits::{
+    DEFAULT_JOURNAL_PAGE, MAX_ACCOUNT_PAGE, MAX_BALANCE_PAGE, MAX_JOURNAL_PAGE, NO_FLOOR,
+};
 use tercet_proto::v1;
 
 use crate::reader::{Problem, Reader, has_sessions, together};
@@ -56,7 +58,7 @@ impl Cap {
 pub(crate) fn caps_of(account: &v1::Account) -> Vec<Cap> {
     let Some(rule) = &account.rule else { return Vec::new() };
     let cap_of = |limit: &v1::Limit| {
-        let cap = -i128::from(limit.floor.filter(|floor| *floor < 0)?);
+        let cap = -i128::from(limit.floor.filter(|floor| *floor < 0 && *floor != NO_FLOOR)?);
         let balance = account.balances.iter().find(|balance| balance.currency == limit.currency);
         let available = balance.map_or(Some(cap), |balance| balance.available.parse().ok())?;
         Some(Cap { account: rule.account.clone(), currency: limit.currency.clone(), cap, available })

@@ -47,7 +47,8 @@ fn card(lang: Lang, Card { journal, session, rate }: &Card) -> Markup {
                 (fact(lang.t("Business date", "营业日"), html! { @if is_systems { "–" } @else { (journal.business_date) } }))
                 (fact(lang.t("Session", "当前场次"), html! { (session.as_ref().map_or_else(none, |open| open.number.to_string())) }))
                 (fact(lang.t("Class", "持久化级别"), html! { (lang.class(journal.default_class())) }))
-                @if journal.production { (fact(lang.t("Rules", "规则"), html! { (lang.t("Production journal", "生产账簿")) })) }
+                @let rules = if journal.all_rules_from > 0 { lang.t("Every rule", "全部规则") } else { lang.t("Not converted yet", "尚未转换") };
+                @if !is_systems { (fact(lang.t("Rules", "规则"), html! { (rules) })) }
                 @let seconds = journal.hold_timeout_seconds;
                 @if seconds > 0 { (fact(lang.t("Hold time-out", "圈存超时"), html! { (say!(lang, "{seconds} s", "{seconds} 秒")) })) }
                 (fact(lang.t("Entries", "分录数"), html! { (format_count(head(journal))) }))
@@ -243,6 +244,12 @@ pub(super) fn summary(lang: Lang, entry: &v1::Entry) -> Markup {
                 seconds => say!(lang, "holds time out after {seconds} s", "圈存 {seconds} 秒后超时"),
             };
             let rules = [
+                (change.all_rules, lang.t("every rule", "全部规则")),
+                (
+                    change.keeps_unlimited,
+                    lang.t("accounts without a floor keep none", "无下限的账户保持不变"),
+                ),
+                (change.default_class() == v1::DurabilityClass::Geo, lang.class(v1::DurabilityClass::Geo)),
                 (change.production, lang.t("production journal", "生产账簿")),
                 (change.session_caps, lang.t("session caps", "按场次限额")),
                 (change.unique_references, lang.t("unique references", "参考号唯一")),

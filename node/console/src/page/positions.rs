@@ -207,9 +207,7 @@ fn gauges(lang: Lang, read: &Positions, is_later_page: bool, next: &str) -> Mark
     html! {
         section #caps.card data-region {
             h2 { (lang.t("Debit caps used now", "净借记限额当前使用情况")) }
-            @if read.caps.is_empty() && read.journal.production {
-                p .muted { (lang.t("No bank here may go into debit.", "这些参与者均不得透支。")) }
-            } @else if read.caps.is_empty() { p .muted { (lang.t("No account here has a debit cap.", "这些账户均未设置净借记限额。")) } }
+            @if read.caps.is_empty() { p .muted { (lang.t("No account here has a debit cap.", "这些账户均未设置净借记限额。")) } }
             @for cap in read.caps.iter().take(GAUGES) { (gauge(lang, &read.journal, cap)) }
             @if read.caps.len() > GAUGES { p .muted { (say!(lang, "The fullest {GAUGES} of {caps}.", "共 {caps} 项，显示使用率最高的 {GAUGES} 项。")) } }
             @if is_later_page || !read.next_page.is_empty() {

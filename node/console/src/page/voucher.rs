@@ -1,6 +1,7 @@
 //! One entry as a voucher: debits left, credits right, its facts, and the trail of the entries that it is linked with.
 
 use maud::{Markup, html};
+use tercet_proto::limits::{NO_CEILING, NO_FLOOR};
 use tercet_proto::refusal::FIELD;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
@@ -183,9 +184,14 @@ fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Markup {
         })
         .collect();
     let limits = if let Some(Body::Account(rule)) = &entry.body { &rule.limits[..] } else { &[] };
+    let role = if let Some(Body::Account(rule)) = &entry.body { lang.account_role(rule.role()) } else { "" };
     let bounds = |of: fn(&v1::Limit) -> Option<i64>| {
         let shown = |limit: &v1::Limit| {
-            Some(format!("{} {}", amount(lang, journal, of(limit)?.into(), &limit.currency), limit.currency))
+            let bound = match of(limit)? {
+                NO_FLOOR | NO_CEILING => lang.t("none in", "不限").to_owned(),
+                bound => amount(lang, journal, bound.into(), &limit.currency),
+            };
+            Some(format!("{bound} {}", limit.currency))
         };
         limits.iter().filter_map(shown).collect::<Vec<_>>().join("; ")
     };
@@ -208,6 +214,7 @@ fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Markup {
             },
         ),
         (lang.t("Not undone", "未冲正金额"), left.join("; ")),
+        (lang.t("Role", "账户类型"), role.to_owned()),
         (lang.t("Floor", "余额下限"), bounds(|limit| limit.floor)),
         (lang.t("Ceiling", "余额上限"), bounds(|limit| limit.ceiling)),
         ("UETR", references.uetr),
