@@ -51,6 +51,8 @@ use size::Size;
 /// Arguments of `tercet-bench recover`.
 #[derive(Debug, Args)]
 #[command(mut_arg("seconds", |arg| arg.default_value("3")), mut_arg("warmup", |arg| arg.default_value("1")))]
+// It stops remote nodes, too, and measures class city meanwhile.
+#[command(mut_arg("class", |arg| arg.default_value("city")))]
 pub(crate) struct RecoverArgs {
     #[command(flatten)]
     given: Given,

@@ -1,8 +1,8 @@
-"""Measures what unique references cost: the batch rate beside a journal without the rule, and a node's start as the journal grows.
+"""Measures what unique references cost: the batch rate beside payments without a UETR, and a node's start as the journal grows.
 
     TERCET_BIN=target/release/tercet python chaos/acceptance measure_references [ROUNDS [BATCHES]]
 
-Both journals get the same payments, each with a UETR, in alternating rounds of BATCHES batches of 1,000 from four clients.
+Two journals get such payments in alternating rounds of BATCHES batches of 1,000 from four clients.
 """
 
 import os
@@ -18,21 +18,21 @@ BANKS = [f"BK{chr(65 + number // 26)}{chr(65 + number % 26)}CNBJ" for number in 
 BATCH = 1000
 
 
-def open_journal(cluster, name, *flags):
-    cluster["a1"].says("journal", "create", name, "--currency", "CNY", "--business-date", DAY, "--declared-accounts", *flags)
+def open_journal(cluster, name):
+    cluster["a1"].says("journal", "create", name, "--currency", "CNY", "--business-date", DAY)
     client = cluster["a1"].client
-    rules = [{"account": bank, "participant": bank, "role": "POSITION"} for bank in BANKS]
+    rules = [{"account": bank, "participant": bank, "role": "POSITION", "limits": [{"currency": "CNY", "floor": -(1 << 50)}]} for bank in BANKS]
     entries = [{"key": rule["account"], "kind": "ACCOUNT", "business_date": DAY, "account": rule} for rule in rules]
     client.ask("Append", journal=name, entries=entries)
 
 
-def batches(client, count):
+def batches(client, count, has_uetr):
     """Encoded requests without a journal, so that the client does next to nothing while the time is taken."""
     key, uetr = "K" * 32, "U" * 36
     templates = []
     for number in range(len(BANKS)):
         paid = postings(BANKS[number], BANKS[number - 1], 100)
-        entry = {"key": key, "kind": "PAYMENT", "business_date": DAY, "postings": paid, "references": {"uetr": uetr}, "payload": bytes(256)}
+        entry = {"key": key, "kind": "PAYMENT", "business_date": DAY, "postings": paid, "references": {"uetr": uetr * has_uetr}, "payload": bytes(256)}
         templates.append(client.type("AppendRequest")(entries=[entry], brief_receipts=True).SerializeToString())
 
     def payment(number):
@@ -61,12 +61,12 @@ def trial(dir):
     rounds, count = (*map(int, sys.argv[1:]), *(6, 100)[len(sys.argv) - 1 :])
     with Cluster(dir) as cluster:
         open_journal(cluster, "plain")
-        open_journal(cluster, "unique", "--unique-references")
+        open_journal(cluster, "unique")
         ratios = []
         for number in range(rounds):
             client = cluster.leader().client
-            requests = batches(client, count)
-            rates = {name: rate(client, name, requests) for name in (("plain", "unique") if number % 2 else ("unique", "plain"))}
+            requests = {name: batches(client, count, name == "unique") for name in ("plain", "unique")}
+            rates = {name: rate(client, name, requests[name]) for name in (("plain", "unique") if number % 2 else ("unique", "plain"))}
             ratios.append(rates["unique"] / rates["plain"])
             start = start_after_kill(cluster["c1"])
             cluster.whole()

@@ -46,7 +46,7 @@ def trial(dir):
         for _ in range(int(sys.argv[1]) if sys.argv[1:] else 3):
             for shape, (count, batches, payload_bytes) in SHAPES.items():
                 journal = uuid.uuid4().hex
-                eventually(partial(node.client.create_journal, journal))
+                eventually(partial(node.client.create_journal, journal, accounts="XY"))
                 batched = random.sample([hold for _ in range(batches) for hold in reserve(node, journal, count, payload_bytes)], CALLS)
                 alone = [reserve(node, journal, 1, payload_bytes)[0] for _ in range(CALLS)]
                 for name, call in calls.items():

@@ -12,7 +12,7 @@ import sys
 import time
 from functools import partial
 
-from kit import Cluster, eventually, postings, wait_for
+from kit import SETUP_SEQS, Cluster, eventually, postings, wait_for
 
 BATCH, READS = 1_000, 300
 
@@ -26,7 +26,7 @@ def worst_delay(client, journals):
     names = [f"j{number}" for number in range(journals)]
     began = time.monotonic()
     for name in names:
-        eventually(partial(client.create_journal, name))
+        eventually(partial(client.create_journal, name, accounts="AB"))
         append(client, name, {"key": "permit", "kind": "AMENDMENT", "amendment": {"own_hold_timeouts": True}})
     # Reserving takes about half as long as creating and amending did.
     end = 2 * time.monotonic() - began + 2
@@ -39,7 +39,7 @@ def worst_delay(client, journals):
     time.sleep(max(0, end + 2 - time.monotonic()))
     for name in names:
         wait_for("a hold ends", lambda name=name: not client.ask("ListHolds", journal=name).holds)
-    return max(client.ask("GetEntry", journal=name, seq=3).recorded_at_us - due for name, due in due_us.items()) / 10**6
+    return max(client.ask("GetEntry", journal=name, seq=SETUP_SEQS + 5).recorded_at_us - due for name, due in due_us.items()) / 10**6
 
 
 def read_ms(client, since_us):

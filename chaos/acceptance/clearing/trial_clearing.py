@@ -14,7 +14,7 @@ from functools import partial
 import pytest
 from kit import Cluster, Refused, Workers, eventually, expect_refusal, in_threads
 from kit.protocol import ACCOUNT, CUTOFF, HOLD, PAYMENT, POST, REVERSAL, VOID
-from kit.protocol import CREDIT, DEBIT, DECLARED, POSITION, POSTS, RECORD, RETURNS, REVERSES, ROLL, SESSIONS, VOIDS
+from kit.protocol import CITY_CLASS, CREDIT, DEBIT, POSITION, POSTS, RECORD, RETURNS, REVERSES, ROLL, VOIDS
 
 FIRST = date(2026, 1, 5)
 BANKS = ["ICBKCNBJ", "BKCHCNBJ", "PCBCCNBJ", "ABOCCNBJ"]
@@ -225,7 +225,7 @@ def check_sessions(cluster, journal):
 def two_operators(node):
     """Regression: one operator set an account's floor while another set its ceiling. Each wrote back the other limit as it had been."""
     journal = Journal("limits", node.client)
-    journal.create(accounts=DECLARED)
+    journal.create()
     declared = journal.rule("A", "declared", role=POSITION, participant=BANKS[0])
     # Whoever uses the command's key for something else does not block it.
     key = f"limit-{hashlib.sha256(b'A').hexdigest()[:16]}-after-{declared.seq}"
@@ -247,7 +247,7 @@ def trial(dir, cuts=12, kills=2):
     with Cluster(dir) as cluster:
         follower = next(node for node in cluster if node is not cluster.leader())
         journal = Journal("interbank", follower.client)
-        made = journal.create(accounts=DECLARED, late=ROLL, days=SESSIONS)
+        made = journal.create(late=ROLL, default_class=CITY_CLASS)
         assert made.currencies[0].digits == 2, made
         limits(journal)
         two_operators(follower)

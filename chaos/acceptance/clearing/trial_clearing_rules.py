@@ -43,10 +43,8 @@ class House:
         self.dir.mkdir()
         self.save("shares.csv", f"participant,share\n{B},1\n{C},1\n")
 
-    def open(self, unique=True, accounts="--declared-accounts", fund=0):
-        rules = f"--sessions {accounts} {'--unique-references' * unique}"
-        self.run(f"journal create {self.name} --currency CNY --currency USD --business-date {DAY} {rules}")
-        self.run("journal amend --session-caps" + " --settle-by-account" * unique)
+    def open(self, fund=0):
+        self.run(f"journal create {self.name} --currency CNY --currency USD --business-date {DAY}")
         limits = [{"currency": currency, "floor": -1000_00} for currency in ("CNY", "USD")]
         banks = [declaration(account, "POSITION", account[:8], limits=limits) for account in (A, f"{A}-2", B, C, D)]
         self.append(OPERATOR, *banks, declaration("TERCET", "SETTLEMENT", "TERCET"), declaration("fund", "INTERNAL"), declaration("deposits", "TRANSIT"))
@@ -107,7 +105,7 @@ class House:
 
 
 def cover(bank=A, session=1):
-    return f"settle cover {session} --currency CNY --defaulter {bank} --share shares.csv --out rtgs"
+    return f"settle cover {session} --currency CNY --defaulter {bank} --paid 0 --share shares.csv --out rtgs"
 
 
 def repay(amount, reference):
@@ -134,7 +132,8 @@ def a_writer_changes_no_instruction(house):
 
 def an_old_forgery_stops_the_operator(house):
     """Runs before the access table is in force, and returns what is to be checked afterwards."""
-    house.open(unique=False, accounts="").pay("owes", A, B, 100_00)
+    house.open().pay("owes", A, B, 100_00)
+    house.append(OPERATOR, declaration("share:XXXXCNBJ", "INTERNAL", "XXXXCNBJ"))
     house.prepare()
     house.run(cover())
     parts = [{"tier": "share", "name": "XXXXCNBJ", "amount": 9900_00}]
@@ -145,8 +144,9 @@ def an_old_forgery_stops_the_operator(house):
     def afterwards():
         assert f"seq {seq}" in house.run("settle check", code=5)
         house.run("settle check", who=WRITER, code=EXIT_REFUSED)
-        done = house.start(repay("50.00", "R1") + " --anyway")
+        done = house.start(repay("50.00", "R1"))
         assert done.returncode != 0 and WRITER in done.stderr and not house.instructed("repay"), done
+        house.run("reverse --key settle-1-CNY-step-2-part-1")
         house.run(repay("50.00", "R1") + f" --reject-record {seq}")
         house.run(repay("50.00", "R2"))
         assert house.instructed("repay") == {B: 50_00, C: 50_00}
@@ -155,18 +155,18 @@ def an_old_forgery_stops_the_operator(house):
 
 
 def import_knows_what_programs_have_booked(house):
-    house.open(unique=False)
+    house.open()
     (receipt,) = house.append(WRITER, {"key": "gw-1", "kind": "PAYMENT", "postings": postings(A, B, 100_00), "references": {"uetr": UETR}})
-    house.run(f"import {house.save('payment.xml', pacs008())}", who=WRITER, code=EXIT_IN_PART)
+    house.run(f"import --any-sender {house.save('payment.xml', pacs008())}", who=WRITER, code=EXIT_IN_PART)
     link = {"relation": "RETURNS", "key": "gw-1", "content_hash": receipt.content_hash}
     house.append(WRITER, {"key": "gw-2", "kind": "REVERSAL", "postings": postings(B, A, 40_00), "link": link, "references": {"instruction_id": "RT1"}})
-    house.run(f"import {house.save('return.xml', pacs004())}", who=WRITER, code=EXIT_IN_PART)
+    house.run(f"import --any-sender {house.save('return.xml', pacs004())}", who=WRITER, code=EXIT_IN_PART)
     assert house.balances() == {A: -60_00, B: 60_00}
 
 
 def the_ledger_refuses_a_second_channel_and_an_alias(house):
     house.open().run(f"account alias 102100099996 --participant {A}")
-    key = json.loads(house.start(f"import {house.save('payment.xml', pacs008())} --json", who=WRITER).stdout)["key"]
+    key = json.loads(house.start(f"import --any-sender {house.save('payment.xml', pacs008())} --json", who=WRITER).stdout)["key"]
     again = house.refusal(WRITER, {"key": "gw-1", "kind": "PAYMENT", "postings": postings(f"{A}-2", B, 100_00), "references": {"uetr": UETR}})
     assert (again.reason, again.metadata["duplicate_of"]) == ("KEY_CONFLICT", key)
     aliased = house.refusal(WRITER, {"key": "gw-2", "kind": "PAYMENT", "postings": postings("102100099996", B, 900_000_00)})
@@ -174,17 +174,11 @@ def the_ledger_refuses_a_second_channel_and_an_alias(house):
     assert house.balances() == {A: -100_00, B: 100_00}
 
 
-def prepare_names_an_unfunded_payout(house):
-    house.open(unique=False, accounts="").run(f"account alias 102100099996 --participant {A}")
-    house.pay("aliased", "102100099996", B, 900_000_00)
-    said = house.prepare()
-    assert "exceed the pay-ins by 900,000.00" in said and "102100099996" in said, said
-
-
-def a_branch_may_come_before_its_head_office(house):
-    house.run(f"import --init {house.save('branch.xml', pacs008(A + '001'))}")
-    house.run(f"import --init {house.save('head.xml', pacs008(A, number=2))}", code=EXIT_IN_PART)
-    assert house.balances()[B] == 100_00
+def prepare_stops_at_an_unfunded_payout(house):
+    house.open().append(OPERATOR, {"key": "from-nowhere", "kind": "PAYMENT", "postings": postings("deposits", B, 900_000_00)})
+    house.run("session close 1")
+    said = house.run("settle prepare 1 --out rtgs", code=EXIT_REFUSED)
+    assert "900,000.00" in said and "--anyway=unfunded" in said, said
 
 
 def steps_at_once_act_like_one_after_the_other(house):
@@ -266,7 +260,7 @@ def a_debt_keeps_one_figure_after_reversals_and_write_offs(house):
     house.append(OPERATOR, {"key": "write-off", "kind": "ADJUSTMENT", "postings": postings(f"share:{B}", f"claim:{A}", 40_00)})
     assert "written off" in house.run(repay("91.00", "R2"), code=EXIT_REFUSED)
     house.run("reverse --key settle-1-CNY-step-2-part-1")
-    assert "reversed as well" in house.run(repay("1.00", "R2") + " --anyway", code=EXIT_REFUSED)
+    assert "reversed as well" in house.run(repay("1.00", "R2") + " --anyway=unusual-step --reason meant", code=EXIT_REFUSED)
 
 
 def a_cover_is_booked_and_a_repeated_line_is_not(house):
@@ -276,7 +270,7 @@ def a_cover_is_booked_and_a_repeated_line_is_not(house):
     assert "line 1 has the same UETR" in house.run(f"append --file {house.save('two.ndjson', lines)}", who=WRITER, code=EXIT_REFUSED)
     house.append(WRITER, {"key": "gw-1", **payment})
     covering = pacs008().replace("pacs.008", "pacs.009").replace("FIToFICstmrCdtTrf", "FICdtTrf").replace("trAgt>", "tr>")
-    house.run(f"import {house.save('cover.xml', covering)}", who=WRITER)
+    house.run(f"import --any-sender {house.save('cover.xml', covering)}", who=WRITER)
     assert house.balances() == {A: -200_00, B: 100_00, C: 100_00}
 
 
@@ -284,8 +278,7 @@ STORIES = [
     a_writer_changes_no_instruction,
     import_knows_what_programs_have_booked,
     the_ledger_refuses_a_second_channel_and_an_alias,
-    prepare_names_an_unfunded_payout,
-    a_branch_may_come_before_its_head_office,
+    prepare_stops_at_an_unfunded_payout,
     steps_at_once_act_like_one_after_the_other,
     nobody_gets_back_what_they_did_not_give,
     a_mistyped_repayment_is_corrected,

@@ -19,7 +19,7 @@ def cap(j, bank, yuan):
 
 
 def imported(j, *files):
-    return said(map(json.loads, j.tercet("import", *files, "--json", code=(0, 6))[0].splitlines()))
+    return said(map(json.loads, j.tercet("import", *files, "--any-sender", "--json", code=(0, 6))[0].splitlines()))
 
 
 def salvage(j, cluster, code):
@@ -77,7 +77,7 @@ def trial(dir):
         assert_shown("> salvaged.ndjson", words)
 
         j.tercet("reverse", "--key", lines["T2"]["salvage"]["outcomes"]["now"]["key"])
-        out, words = j.tercet("append", "--file", "salvaged.ndjson", "--receipts", "first-receipts.ndjson")
+        out, words = j.tercet("append", "--file", "salvaged.ndjson", "--receipts", "first-receipts.ndjson", code=6)
         # The three that are new, and the note by which import has claimed the return.
         assert "4 appended" in out and "3 conflict" in words, (out, words)
         assert_shown("append --file approved.ndjson", words + out)
@@ -90,7 +90,7 @@ def trial(dir):
         assert "LIMIT_EXCEEDED" in j.tercet("append", "--file", "salvaged.ndjson", "--rebook", code=3)[1]
         cap(j, A, 100)
         for turn in range(2):
-            out, _ = j.tercet("append", "--file", "salvaged.ndjson", "--rebook", "--receipts", "receipts.ndjson")
+            out, _ = j.tercet("append", "--file", "salvaged.ndjson", "--rebook", "--receipts", "receipts.ndjson", code=6)
             assert f"{0 if turn else 3} appended" in out, out
             receipts = {one["key"]: one for one in map(json.loads, (j.dir / "receipts.ndjson").read_text().splitlines())}
             receipt = receipts[lines["T1"]["entry"]["key"]]

@@ -35,7 +35,7 @@ def trial(dir):
         def open_holds():
             return {one.key: one for one in eventually(lambda: call("ListHolds")).holds}
 
-        eventually(lambda: client.create_journal("j"))
+        eventually(lambda: client.create_journal("j", accounts="AB"))
         _, dated = append(hold("earlier"), hold("dated", expires_on=DATE))
         append(end(dated, 100))
         append({"key": "rule", "kind": "AMENDMENT", "amendment": {"hold_timeout_seconds": SECONDS}})

@@ -26,7 +26,7 @@ def hold(key, **more):
 
 
 def journal_with_timeout(node, name, seconds, *durability):
-    eventually(lambda: node.client.create_journal(name, *durability))
+    eventually(lambda: node.client.create_journal(name, *durability, accounts="XY"))
     append(node, name, entry("rule", AMENDMENT, amendment={"hold_timeout_seconds": seconds}))
 
 
@@ -66,6 +66,7 @@ def store(dir):
         node = bank["a1"]
         journal_with_timeout(node, "old", 25)
         journal_with_timeout(node, "other", 1)
+        eventually(lambda: node.client.declare("j", "XY"))
         (old,) = append(node, "j", hold("old"))
         # Each lies in a proposal of its own, so each waits for the store anew.
         for number in range(40):
@@ -118,7 +119,7 @@ def group(dir):
         def received(journal):
             return [line.balance for part in call(node, "GetStatement", journal, account=B) for line in part.lines][-1]
 
-        accounts = [{"account": name, "participant": name, "role": "POSITION"} for name in (A, B)]
+        accounts = [{"account": name, "participant": name, "role": "POSITION", "limits": [{"currency": "CNY", "floor": -1000}]} for name in (A, B)]
         post_ids, holds = {"inherits": "", "unrelated": "N"}, {}
         for journal, id in post_ids.items():
             eventually(lambda journal=journal: node.client.create_journal(journal))
@@ -134,12 +135,12 @@ def group(dir):
         # An import would ask any node that still has the hold.
         offload_and_lose_stores(bank, list(bank))
 
-        done, said = node.command("import", file, "--journal", "unrelated")
+        done, said = node.command("import", file, "--any-sender", "--journal", "unrelated")
         assert done and received("unrelated") == "100", said
-        done, said = node.command("import", file, "--journal", "inherits")
+        done, said = node.command("import", file, "--any-sender", "--journal", "inherits")
         assert not done and "offloaded" in said and received("inherits") == "107", said
         bank.mount()
-        done, said = node.command("import", file, "--journal", "inherits")
+        done, said = node.command("import", file, "--any-sender", "--journal", "inherits")
         assert done and received("inherits") == "7", said
 
 

@@ -3,10 +3,11 @@
 A pays B, B pays C and C pays A 100 each, with caps of 10.
 """
 
+import json
 
 import pytest
 from google.protobuf.json_format import ParseDict
-from kit import CITY, DAY, NEXT_DAY, REMOTE_LINES, Cluster, json_lines, run_tercet
+from kit import CITY, DAY, NEXT_DAY, REMOTE_LINES, Cluster, declaration, json_lines, run_tercet
 from kit.entries import payment
 from kit.takeover import take_over
 from kit.verbs import J, append, keys, tercet
@@ -21,7 +22,8 @@ def payments(cluster):
 
 
 def gridlock(cluster):
-    tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DAY, "--sessions")
+    tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DAY, "--class", "city")
+    append(cluster, [declaration(name) for name in "XY"])
     for bank in "ABC":
         tercet(cluster, "account", "declare", bank, *J, "--role", "position", "--participant", bank, "--currency", "CNY", "--floor=-0.10")
     assert "LIMIT_EXCEEDED" in append(cluster, ring("r1"), code=3)
@@ -43,10 +45,10 @@ def together(cluster):
 
 def verifiers(cluster):
     tercet(cluster, "day", "cut", "--closing", DAY, *J, "--next", NEXT_DAY)
-    tercet(cluster, "day", "seal", DAY, *J, "--close-late")
+    day_hash = json.loads(tercet(cluster, "day", "seal", DAY, *J, "--close-late", "--json").stdout)["day_hash"]
     tercet(cluster, "pack", "make", DAY, *J, "--out", cluster.dir / "pack")
     assert cluster["a1"].command("verify", *J)[0]
-    run_tercet("pack", "verify", cluster.dir / "pack")
+    run_tercet("pack", "verify", cluster.dir / "pack", "--expect", day_hash)
 
 
 @pytest.mark.long
@@ -79,7 +81,7 @@ def trial(dir):
         # A list of version 0.3.0 marks only the entry whose key is taken.
         older = [line if line["entry"]["key"] == "r4-B" else line | {"salvage": line["salvage"] | {"now": "new"}} for line in salvaged]
         for listed, appended, skipped in ((salvaged, 4, "3 conflict"), (older, 0, "1 conflict, 2 of_the_same_net_request")):
-            said = append(cluster, listed, "--batch", 2)
+            said = append(cluster, listed, "--batch", 2, code=6)
             assert f"j: {appended} appended" in said and skipped in said, said
         assert payments(cluster) == [*before, "r4-B", "r3-A", "r3-B", "r3-C"]
         return "a gridlock was booked once, verified, and salvaged whole"

@@ -50,9 +50,9 @@ def trial(dir):
         def read(*flags):
             return [int(json.loads(line)["seq"]) for line in run("read", *flags).splitlines()]
 
-        eventually(lambda: client.create_journal("j"))
+        eventually(lambda: client.create_journal("j", accounts="AB"))
         limits = [{"currency": "CNY", "floor": -500}]
-        append({"key": "bank", "kind": "ACCOUNT", "account": {"account": "C", "participant": "C", "role": "POSITION", "limits": limits}})
+        append({"key": "bank", "kind": "ACCOUNT", "account": {"account": "C", "role": "CUSTOMER", "limits": limits}})
         assert refusal(hold("long", 3600)).reason == "KIND_INVALID"
         run("journal", "amend", "--own-hold-timeouts", "--hold-timeout", "1s")
         assert "done before" in run("journal", "amend", "--own-hold-timeouts")

@@ -1,6 +1,7 @@
-"""Production journals on five nodes with TLS and the shipped access table, without approvals. Raw gRPC goes through a follower."""
+"""The rules of journals and wallets on five nodes with TLS and the shipped access table, without approvals. Raw gRPC goes through a follower."""
 
 import io
+import json
 import os
 import re
 import shutil
@@ -8,13 +9,14 @@ import zipfile
 
 import openpyxl
 import pytest
-from kit import ALONE, DAY, EXIT_IN_PART, EXIT_INPUT, EXIT_UNKNOWN, NEXT_DAY, ROOT, Client, Cluster, Pki, eventually, is_denied, reason_of, wait_for
+from kit import ALONE, DAY, EXIT_IN_PART, EXIT_INPUT, EXIT_REFUSED, EXIT_UNKNOWN, GEO, NEXT_DAY, ROOT, Client, Cluster, Pki, eventually, is_denied, reason_of, wait_for
 from kit.console import payment
 from kit.production import OPERATOR, REASON, WRITER, A, B, Books, C, account, anyway, note, waiver
+from kit.protocol import DECLARED, SESSIONS
 
 ADMIN = "human/sec.wu"
 ACCESS = (ROOT / "node/deploy/ansible/example/access.toml").read_text() + ALONE
-COVER = f"settle cover 1 --currency CNY --defaulter {A} --share shares.csv --out rtgs"
+COVER = f"settle cover 1 --currency CNY --defaulter {A} --paid 0 --share shares.csv --out rtgs"
 PADDED = [f"settle-1-CNY-{end} " for end in ("prepared", "step-1", "step-1-part-1", "step-2", "final-1")] + ["deliver-plan-1 "]
 PREPARED, FINAL = 1, 2
 
@@ -133,25 +135,113 @@ def steps_in_one_request_are_judged_one_after_the_other(books):
     assert books.refusal("CONDITION_FAILED", second).metadata["retracted"] == first.entries[0].key
 
 
-def another_journal_only_warns_until_it_is_amended(books):
-    assert reason_of(lambda: books.create(production=True, accounts="DECLARED")) == "REQUEST_MALFORMED"
-    books.open(production=False).append(payment("no-floor", C, B, 50_00), who=WRITER)
-    assert reason_of(lambda: books.create(production=True, accounts="DECLARED_FOR_PRODUCTION")) == "JOURNAL_EXISTS"
-    for name, currency, likely in ((C.lower(), "CNY", C), (C, "CYN", "CNY")):
-        (warning,) = books.send(guarded(books, name, currency), WRITER).warnings
-        assert likely in warning
+def zero_values_give_every_rule(books):
+    assert reason_of(lambda: books.create(accounts="FREE")) == "REQUEST_MALFORMED"
+    made = books.create()
+    assert (made.all_rules_from, made.accounts, made.days, made.default_class) == (1, DECLARED, SESSIONS, GEO), made
+    assert books.create(production=True, accounts="DECLARED_FOR_PRODUCTION").creation_record == made.creation_record
+    create = f"journal create {books.name} --currency CNY --business-date {DAY}"
+    books.refuses(create, "every rule, sessions", 0)
+    for choice in ("--no-sessions", "--class city", "--roll-late"):
+        books.refuses(f"{create} {choice}", "JOURNAL_EXISTS")
+    books.open()
     for key in PADDED:
-        books.refusal("PERMISSION_DENIED", note(key), WRITER)
-    books.append(cutoff(DAY, "2026-02-02"))
-    books.date = "2026-02-02"
+        assert books.answer(books.request(note(key)), WRITER).HasField("refused")
 
-    amendment = {"key": "production", "kind": "AMENDMENT", "amendment": {"production": True}}
-    assert C in books.refusal("ACCOUNT_CONFLICT", amendment).message
-    books.append({"key": "floor", "kind": "ACCOUNT", "account": {"account": C, "limits": [{"currency": "CNY", "floor": -50_00}]}})
-    books.refusal("PERMISSION_DENIED", amendment, WRITER)
-    assert books.append(amendment).receipts[0].seq == books.journal().production_from
-    assert books.append(cutoff(DAY, "2026-02-02")).receipts[0].replayed, "a replay is never doubted"
-    books.refusal("CONDITION_FAILED", cutoff(books.date, "2026-03-02"))
+    books.refuses("account declare D --participant D --currency CNY --cap 8,000.00", "--role", EXIT_INPUT)
+    books.refuses(f"account declare {A.lower()} --role position --participant D", "--anyway=similar-account")
+    books.refuses(f"balance {A.lower()} --json", A)
+    books.refuses(f"pay fund {A} 0.01 CNY --key empty-fund", "LIMIT_EXCEEDED")
+    assert "without a floor" in books.run("account limit fund --unlimited")
+    books.run(f"pay fund {A} 0.01 CNY --key empty-fund")
+
+    books.run(f"account limit {B} --currency CNY --ceiling 100.00")
+    books.append({"key": "cap", "kind": "ACCOUNT", "account": {"account": B, "limits": [{"currency": "CNY", "floor": -5_00}]}})
+    books.refusal("LIMIT_EXCEEDED", payment("over", A, B, 100_01))
+    assert "CNY from -5.00;" in books.run(f"account limit {B} --currency CNY --no-ceiling")
+    books.append(payment("over", A, B, 100_01))
+
+
+def a_journal_without_sessions_schedules_nothing_and_its_class_can_be_raised(books):
+    create = f"journal create {books.name} --currency CNY --business-date {DAY}"
+    books.run(f"{create} --no-sessions --class city")
+    books.refuses(create, "no sessions", 0)
+    books.run("account declare cash --role internal --unlimited")
+    books.run("account declare w1 --role customer", who=WRITER)
+    books.refuses("pay cash w1 1.00 CNY --key early --business-date 2099-01-05", "has not begun")
+    books.run("journal amend --class geo")
+    books.refuses("journal amend --class geo", "done before", 0)
+    books.refuses("journal amend --class city", "cannot be lowered")
+    assert books.append(payment("in", "cash", "w1", 1)).receipts[0].attestation.durability_class == GEO
+
+
+def entry(key, kind="PAYMENT", **amounts):
+    """Debits are negative."""
+    sides = [{"account": name, "side": "CREDIT" if amount > 0 else "DEBIT", "amount": abs(amount), "currency": "CNY"} for name, amount in amounts.items()]
+    return {"key": key, "kind": kind, "postings": sides}
+
+
+def a_writer_keeps_wallets(books):
+    """A is the operator's own bank."""
+    books.open().run(f"account declare pool --role transit --participant {A}")
+    books.run("account declare fees --role internal --fees")
+    assert "except as a pool" in books.run("account show pool")
+    books.append(account("w1", "CUSTOMER"), entry("top-up", **{B: -300_00, A: 300_00}, pool=-300_00, w1=300_00), who=WRITER)
+    for _ in range(2):
+        assert "CNY from 0.00 (by default)" in books.run("account declare w2 --role customer", who=WRITER)
+    books.run("pay w1 w2 10.00 CNY --key gift", who=WRITER)
+    books.run("journal amend --add-currency USD")
+    for line, why in (
+        ("pay w2 w1 10.01 CNY --key k", "LIMIT_EXCEEDED"),
+        ("pay w2 w1 1,000,000.00 USD --key k", "LIMIT_EXCEEDED"),
+        (f"pay w1 {B} 1.00 CNY --key k", "four postings"),
+        ("pay pool w1 1.00 CNY --key k", "PERMISSION_DENIED"),
+        ("account limit w1 --currency CNY --cap 1.00", "PERMISSION_DENIED"),
+        ("account declare w3 --role customer --unlimited", "PERMISSION_DENIED"),
+        ("account declare w3 --role transit", "PERMISSION_DENIED"),
+    ):
+        books.refuses(line, why, who=WRITER)
+    books.refusal("PERMISSION_DENIED", entry("minted", **{B: -1_00, A: 1_00}, pool=-2_00, w1=2_00), WRITER)
+
+    books.run("account freeze w2", who=WRITER)
+    books.refuses("pay w2 w1 1.00 CNY --key k", "ACCOUNT_FROZEN", who=WRITER)
+    books.run("account open w2", who=WRITER)
+    books.run("account freeze w2")
+    books.refuses("account open w2", "PERMISSION_DENIED", who=WRITER)
+
+    books.run("account declare court --role transit")
+    books.append(entry("block", "HOLD", w1=-200_00, court=200_00))
+    for verb in ("post", "void"):
+        books.refuses(f"hold {verb} block", "PERMISSION_DENIED", who=WRITER)
+    books.append(entry("out", w1=-50_50, pool=50_00, fees=50, **{A: -50_00, B: 50_00}), who=WRITER)
+
+    refund = "reverse --key out --amount 20.00"
+    books.run(refund, who=WRITER)
+    books.append(cutoff(DAY, NEXT_DAY))
+    books.refuses(refund, "done before", 0, who=WRITER)
+    books.run(f"{refund} --refund-key second", who=WRITER)
+    books.refuses("reverse --key out --amount 1.00 --refund-key second", "KEY_CONFLICT", who=WRITER)
+    books.refuses(f"{refund} --refund-key third", "REVERSAL_EXCEEDS", who=WRITER)
+    assert [books.balance(name) for name in ("w1", "pool", "fees", A, B)] == [279_50, -290_00, 50, 290_00, -290_00]
+
+    books.run("account open w2")
+    books.run("reverse --key gift --amount 1.00", who=WRITER)
+    books.refuses("pay w1 w2 10.00 CNY --key gift", "is not paid again", EXIT_IN_PART, who=WRITER)
+
+
+def two_lines_with_one_uetr_are_a_doubt_unless_one_is_a_fee(books):
+    books.open().run("account declare fees --role internal --fees")
+
+    def write(number, *payees):
+        more = {"business_date": DAY, "references": {"uetr": f"7e2ce700-0000-4000-8000-00000000000{number}"}}
+        (books.dir / "in.ndjson").write_text("".join(json.dumps(payment(f"{number}-{payee}", A, payee, 1_00, **more)) + "\n" for payee in payees))
+
+    write(1, B, "fees")
+    books.run("append --file in.ndjson", who=WRITER)
+    write(2, B, C)
+    books.refuses("append --file in.ndjson", "--anyway=shared-uetr", EXIT_REFUSED, who=WRITER)
+    books.run("append --file in.ndjson" + anyway("shared-uetr"), who=WRITER)
+    books.refuses("append --file in.ndjson", "2 known", 0, who=WRITER)
 
 
 def a_mistyped_access_table_is_refused(books):
@@ -171,15 +261,8 @@ def a_mistyped_access_table_is_refused(books):
 # --- What the commands add
 
 
-def old_padded_keys_block_nothing(books):
-    for line in ("settle prepare 1 --out rtgs", COVER, "settle final 1 --reference RTGS-1", "deliver --out outbox"):
-        books.run(line)
-    books.run(f"settle repay 1 --currency CNY --defaulter {A} --amount 100.00 --reference LATE --out rtgs")
-    assert books.plan().stage == FINAL and books.balance(f"claim:{A}") == 0 and list((books.dir / "outbox" / B).iterdir())
-
-
 def only_a_mistyped_cut_off_needs_an_override(books):
-    with_debt(books.open()).run("session close 2 --strict")
+    with_debt(books.open()).run("session close 2")
     books.run(f"day cut --closing {DAY} --next {NEXT_DAY}")
     books.refuses(f"day seal {DAY} --close-late", "--anyway=unsettled")
     for line in ("settle prepare 1 --out rtgs", "settle final 1 --reference RTGS-1", f"day seal {DAY} --close-late"):
@@ -190,7 +273,7 @@ def only_a_mistyped_cut_off_needs_an_override(books):
 
     cut = "day cut --closing 2026-01-12 --next 2026-02-01"
     books.refuses(cut, "--anyway=skipped-days")
-    books.refuses(cut + " --anyway", "--anyway=DOUBT")
+    books.refuses(cut + " --anyway", "--anyway", EXIT_INPUT)
     books.refuses(cut + anyway("future-date"), "--anyway=skipped-days")
     books.refuses(cut + " --anyway=skipped-days", "--reason", EXIT_INPUT)
     books.refuses(cut + anyway("skipped-days"), "PERMISSION_DENIED", who=WRITER)
@@ -248,26 +331,20 @@ def the_money_of_a_settlement_repays_no_debt(books):
 def a_plan_with_more_payees_than_conditions_notices_a_default(books):
     codes = ["CNY", "AUD", "BRL", "CAD", "CHF", "CZK", "DKK", "EUR", "GBP", "HKD", "INR", "NOK", "PLN", "SEK", "SGD", "USD"]
     currencies = [{"code": code} for code in codes]
-    books.client.ask("CreateJournal", name=books.name, business_date=DAY, currencies=currencies, accounts="DECLARED", days="SESSIONS")
+    books.client.ask("CreateJournal", name=books.name, business_date=DAY, currencies=currencies)
     # The defaulter is the last one by name.
     payees = [f"{number:04}" for number in range(10_000 // len(codes))] + [A]
-    books.append(*(account(bank, "POSITION", participant=bank) for bank in (*payees, B, C)), account("HOUSE", "SETTLEMENT", participant="HOUSCNBJ"))
+    cap = [{"currency": "CNY", "floor": -1000_00}]
+    books.append(*(account(bank, "POSITION", participant=bank, limits=cap) for bank in (*payees, B, C)), account("HOUSE", "SETTLEMENT", participant="HOUSCNBJ"))
     with_debt(books).append(*(payment(f"to-{bank}", B, bank, 1_00) for bank in payees))
     books.close(2)
     books.run("settle prepare 1 --out rtgs")
     plan = books.client.ask("PlanSettlement", journal=books.name, session=2, currency="CNY")
     books.run(COVER)
     books.refusal("CONDITION_FAILED", plan.prepare)
-    books.send(books.client.ask("PlanSettlement", journal=books.name, session=2, currency="CNY").prepare)
-
-
-def the_commands_of_journal_check_mend_a_journal(books):
-    books.open(production=False).refuses(f"journal amend {books.name} --production", C)
-    for line in re.findall(r"(?m)^\s*tercet (.*)$", books.run(f"journal check {books.name}", 3)):
-        books.run(line)
-    books.run(f"journal check {books.name}")
-    assert books.journal().production
-    books.refusal("LIMIT_EXCEEDED", payment("no-floor", C, B, 1), WRITER)
+    again = books.client.ask("PlanSettlement", journal=books.name, session=2, currency="CNY").prepare
+    waive(books, "payee-in-default", again)
+    books.send(again)
 
 
 # --- A program gets every protection that the command has
@@ -279,7 +356,7 @@ class Command:
 
     def prepare(self, session, override=None):
         """Whether money moves."""
-        flags = "" if not override else anyway(override) if self.books.is_production else " --anyway"
+        flags = anyway(override) if override else ""
         self.said = self.books.run(f"settle prepare {session} --out rtgs-{session}{flags}", (0, 3))
         return any(self.books.dir.glob(f"rtgs-{session}/*.xml"))
 
@@ -308,14 +385,14 @@ class Program:
         self.said = " ".join(risk.message for risk in blocking)
         if blocking and not override:
             return False
-        for risk in blocking if books.is_production else ():
+        for risk in blocking:
             assert risk.doubt == override, risk
             books.append(waiver(risk.waiver_key))
             self.plan = books.plan(session)
         if self.plan.HasField("prepare"):
             books.send(self.plan.prepare)
         self.plan = books.plan(session)
-        return self.plan.stage == PREPARED and not (books.is_production and any(risk.blocks for risk in self.plan.risks))
+        return self.plan.stage == PREPARED and not any(risk.blocks for risk in self.plan.risks)
 
     def prepare_without_an_answer(self):
         request = self.books.plan().prepare
@@ -357,9 +434,8 @@ def a_payee_is_in_default(books, settler):
     books.run(COVER)
     books.refusal("CONDITION_FAILED", earlier.prepare)
     assert not settler.prepare(2) and "still owes" in settler.said
-    if books.is_production:
-        assert books.refusal("CONDITION_FAILED", books.plan(2).prepare).metadata["doubt"] == "payee-in-default"
-    assert settler.prepare(2, "payee-in-default") and len(books.waivers()) == books.is_production
+    assert books.refusal("CONDITION_FAILED", books.plan(2).prepare).metadata["doubt"] == "payee-in-default"
+    assert settler.prepare(2, "payee-in-default") and len(books.waivers()) == 1
 
 
 def prepared_is_only_in_the_city(cluster, settlers):
@@ -368,36 +444,34 @@ def prepared_is_only_in_the_city(cluster, settlers):
         settler.prepare_without_an_answer()
     for settler in settlers:
         assert settler.prepare(1, "no-remote-site"), settler.said
-        assert len(settler.books.waivers()) == settler.books.is_production
+        assert len(settler.books.waivers()) == 1
 
 
 STORIES = [
     steps_in_one_request_are_judged_one_after_the_other,
-    another_journal_only_warns_until_it_is_amended,
+    zero_values_give_every_rule,
+    a_journal_without_sessions_schedules_nothing_and_its_class_can_be_raised,
+    a_writer_keeps_wallets,
+    two_lines_with_one_uetr_are_a_doubt_unless_one_is_a_fee,
     a_mistyped_access_table_is_refused,
     only_a_mistyped_cut_off_needs_an_override,
     a_cut_file_and_a_preview_take_nothing,
     a_mistyped_sender_and_old_results_of_formulas_move_nothing,
     the_money_of_a_settlement_repays_no_debt,
     a_plan_with_more_payees_than_conditions_notices_a_default,
-    the_commands_of_journal_check_mend_a_journal,
 ]
 SITUATIONS = [a_cover_comes_before_final, a_retracted_final_is_sent_again, a_payee_is_in_default]
-SETTLERS = [(Command, True), (Program, True), (Command, False), (Program, False)]
+SETTLERS = [Command, Program]
 
 
 @pytest.mark.patient
-@pytest.mark.covers("journal check")
 def trial(dir):
     with Cluster(dir, tls=True) as cluster:
         credentials = {who: Pki.credentials(cluster.pki.client(who)) for who in (OPERATOR, WRITER, ADMIN, "svc/nobody")}
         clients = {who: Client(cluster["b1"].client_port, credentials=credentials[who]) for who in (OPERATOR, WRITER)}
-        padded = Books(cluster, clients, "padded").open(production=False)
-        padded.append(*map(note, PADDED), who=WRITER)
-        (padded.dir / "access.toml").write_text(ACCESS)
-        padded.run("access apply access.toml", who=ADMIN)
+        (dir / "access.toml").write_text(ACCESS)
+        Books(cluster, clients, "admin").run(f"access apply {dir / 'access.toml'}", who=ADMIN)
         wait_for("the table is in force everywhere", lambda: all(is_denied(node, credentials["svc/nobody"]) for node in cluster))
-        old_padded_keys_block_nothing(with_debt(padded))
 
         for method in ("Append", "AppendMany", "AppendStream"):
             books = Books(cluster, clients, method.lower(), method).open()
@@ -407,11 +481,10 @@ def trial(dir):
         for number, story in enumerate(STORIES):
             story(Books(cluster, clients, f"story{number}"))
 
-        def settlers(name, kinds):
-            return [kind(with_debt(Books(cluster, clients, f"{name}-{at}").open(production))) for at, (kind, production) in enumerate(kinds)]
+        def settlers(name, **choices):
+            return [kind(with_debt(Books(cluster, clients, f"{name}-{at}").open(**choices))) for at, kind in enumerate(SETTLERS)]
 
         for number, situation in enumerate(SITUATIONS):
-            for settler in settlers(f"situation{number}", SETTLERS):
+            for settler in settlers(f"situation{number}"):
                 situation(settler.books, settler)
-        # Only a production journal has a waiver by which a program goes on without the remote site.
-        prepared_is_only_in_the_city(cluster, settlers("city", SETTLERS[:3]))
+        prepared_is_only_in_the_city(cluster, settlers("city", default_class="CITY"))

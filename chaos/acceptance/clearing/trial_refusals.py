@@ -4,7 +4,7 @@ By raw gRPC and through followers. A repeated request gets the same words from e
 """
 
 import pytest
-from kit import Cluster, expect_refusal, unless_refused, wait_for
+from kit import SETUP_SEQS, Cluster, expect_refusal, unless_refused, wait_for
 from kit.protocol import RECORD
 
 
@@ -27,11 +27,12 @@ def trial(dir):
         client = cluster["a1"].client
         client.create_journal("j")
         client.append("j", ["known"])
+        known = SETUP_SEQS + 1
         request = entries(client, ["good", "late", "known", "good-2"], ["2026-01-05", "2025-12-31", "2026-01-05", "2026-01-06"])
         request.entries[2].payload = b"something else"
         first = client.call("Append", request).receipts
-        assert [(r.seq, r.refused.reason) for r in first] == [(2, ""), (3, "BUSINESS_DATE_CLOSED"), (0, "KEY_CONFLICT"), (4, "")], first
-        assert first[2].refused.metadata["seq"] == "1", first[2]
+        assert [(r.seq, r.refused.reason) for r in first] == [(known + 1, ""), (known + 2, "BUSINESS_DATE_CLOSED"), (0, "KEY_CONFLICT"), (known + 3, "")], first
+        assert first[2].refused.metadata["seq"] == str(known), first[2]
 
         # The same words from everybody, before and after the leader has died.
         again = lambda node: told(node.client.call("Append", request, timeout=20).receipts)
@@ -50,10 +51,10 @@ def trial(dir):
         alone = entries(client, ["late"], ["2025-12-31"])
         alone.on_refusal = 0
         refusal = expect_refusal(lambda: cluster["b1"].client.call("Append", alone))
-        assert (refusal.reason, refusal.metadata["seq"]) == ("ENTRY_REFUSED", "3"), refusal
+        assert (refusal.reason, refusal.metadata["seq"]) == ("ENTRY_REFUSED", str(known + 2)), refusal
 
-        stored = cluster["c1"].client.read("j")
-        assert [(s.seq, s.refused.reason) for s in stored] == [(1, ""), (2, ""), (3, "BUSINESS_DATE_CLOSED"), (4, "")], stored
+        stored = cluster["c1"].client.read_appended("j")
+        assert [(s.seq - SETUP_SEQS, s.refused.reason) for s in stored] == [(1, ""), (2, ""), (3, "BUSINESS_DATE_CLOSED"), (4, "")], stored
         balances = client.ask("GetBalances", journal="j").balances
         assert sum(int(b.debits) for b in balances) == 3 * 100, balances
         cluster["b2"].says("verify", "--journal", "j")

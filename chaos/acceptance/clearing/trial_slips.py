@@ -10,10 +10,11 @@ import pytest
 from kit import DAY, NEXT_DAY
 from kit.iso_messages import document
 from kit.restores import Backups, Named
-from kit.settlement import Journal, named, pay
+from kit.settlement import Journal, anyway, named, pay
 from kit.settlement_models import CentralBank, Readers, agree
 
 HOUSE = "HOUSCNBJ"
+NOTHING = ("--paid", 0)
 VOTERS = [("a1", 1, "a"), ("b1", 3, "b"), ("c1", 5, "c")]
 
 
@@ -33,7 +34,7 @@ def value_dates(node: Any, dir: Path) -> None:
     j, prepare = (Journal(node, dir, "dates", named("A", "B"), cap=900), ["settle", "prepare", 1, "--out", "rtgs"])
     j.append(pay("A", "B", 100))
     j.close(1)
-    assert dry(j, *prepare) == "" and "no cap in USD" in dry(j, "journal", "amend", "--add-currency", "USD")
+    assert dry(j, *prepare) == "" and "no currency of ISO 4217" in dry(j, "journal", "amend", "--add-currency", "PTS:2")
     j.append(pay("B", "A", 30))
     j.cut()
     assert f"the value date {DAY} is past" in dry(j, *prepare)
@@ -58,7 +59,6 @@ def value_dates(node: Any, dir: Path) -> None:
 
 def wrong_finals(node: Any, dir: Path) -> None:
     j, banks = (Journal(node, dir, "finals", {"A": "A", "B": "B", "B-2": "B"}, cap=100), Readers())
-    j.tercet("journal", "amend", "--session-caps")
     j.append(pay("A", "B", 10))
     j.close(1)
     j.settle(1)
@@ -68,7 +68,7 @@ def wrong_finals(node: Any, dir: Path) -> None:
     unsettled = j.rows("balance")
     final, retract = (["settle", verb, 2, "--out", "notices", "--reference"] for verb in ("final", "retract"))
     j.refused("is not settled", *retract, "R1")
-    assert "reference of session 1" in dry(j, *final, "R1") and "reference of session 1" in j.tercet(*final, "R1")[1]
+    assert "reference of session 1" in dry(j, *final, "R1") and "reference of session 1" in j.tercet(*final, "R1", *anyway("reference-used"))[1]
     correct = ["settle", "correct", 2, "--reference", "R2", "--out", "notices"]
     assert dry(j, *correct) == "" and [j.rows(*correct)[0]["replayed"] for _ in range(2)] == [False, True]
     assert "settled as R2" in j.tercet("session", "list")[0] and j.rows(*final, "R2")[0]["replayed"] and not j.balances()
@@ -81,12 +81,12 @@ def wrong_finals(node: Any, dir: Path) -> None:
     assert j.files("again") == j.files("rtgs")
 
     # The same reference settles again. A retraction that is merely repeated must not undo that.
-    assert "was retracted" in j.tercet(*final, "R2")[1] and not j.balances()
+    assert "was retracted" in j.tercet(*final, "R2", *anyway("reference-used"))[1] and not j.balances()
     j.refused("retracted before", *retract, "R2")
     j.append(pay("A", "B", 60))
     j.tercet("account", "freeze", "A")
-    assert "0.60 CNY beyond it" in j.tercet(*retract, "R2", "--anyway")[1] and j.balances()["A"] == -160
-    j.tercet(*final, "R3")
+    assert "0.60 CNY beyond it" in j.tercet(*retract, "R2", *anyway("unusual-step"))[1] and j.balances()["A"] == -160
+    j.tercet(*final, "R3", *anyway("debtor-frozen"))
     banks.read((j.dir / "notices").iterdir())
     assert banks.books == {"A": {"A": 100}, "B": {"B": -70, "B-2": -30}} and banks.reversals == {"A": 2, "B": 4}, banks.books
     j.tercet("statement", "A", "--out", "statement.xml")
@@ -109,20 +109,20 @@ def second_default(node: Any, dir: Path) -> None:
     j.close(1)
     folders = ["--out", "rtgs", "--notices", "notices"]
     cover = ["settle", "cover", 1, "--from", "line", "--share", "shares.csv", *folders, "--defaulter"]
-    j.refused("NOT_PREPARED", *cover, "A")
+    j.refused("NOT_PREPARED", *cover, "A", *NOTHING)
     j.tercet("settle", "prepare", 1, "--out", "rtgs")
     central.can_pay = {"A": 0, "B": 25}
     send()
-    j.refused("nothing to pay in", *cover, "C")
+    j.refused("nothing to pay in", *cover, "C", *NOTHING)
     for paid in ("1.00", "A=1,000.00"):
         j.refused("nothing is missing", *cover, "A", "--paid", paid)
-    assert "line 3" in j.tercet("settle", "cover", 1, "--defaulter", "A", "--share", "wrong.csv", code=2)[1]
-    assert dry(j, *cover, "A") == ""
-    j.tercet(*cover, "A")
+    assert "line 3" in j.tercet("settle", "cover", 1, "--defaulter", "A", *NOTHING, "--share", "wrong.csv", code=2)[1]
+    assert dry(j, *cover, "A", *NOTHING) == ""
+    j.tercet(*cover, "A", *NOTHING)
     j.refused("on other terms", *cover, "A", "--paid", "0.01")
     send()
     j.tercet(*cover, "B", "--paid", "0.25")
-    j.tercet(*cover, "A")
+    j.tercet(*cover, "A", *NOTHING)
     j.tercet("settle", "prepare", 1, "--out", "without-covers")
     j.refused("cover-1 asks", "settle", "final", 1, "--reference", "R", "--expect", "without-covers")
     j.tercet("settle", "final", 1, "--reference", "R", "--expect", "rtgs", "--out", "notices")
@@ -155,7 +155,7 @@ def failing_fund(node: Any, dir: Path) -> None:
     central.can_pay = {"A": 0, "FUNDCNBJ": 0}
     for defaulter in ("A", "FUNDCNBJ"):
         central.read(j.dir.glob("rtgs/*"))
-        j.tercet("settle", "cover", 1, "--from", "line", "--share", "shares.csv", "--out", "rtgs", "--defaulter", defaulter)
+        j.tercet("settle", "cover", 1, "--from", "line", "--share", "shares.csv", "--out", "rtgs", "--defaulter", defaulter, *NOTHING)
     central.read(j.dir.glob("rtgs/*"))
     assert (+central.cash, -central.cash) == ({"C": 20}, {"B": 20}), central.cash
 
@@ -196,7 +196,7 @@ def restore(original: Named, dir: Path) -> None:
         j.node = restored["a1"]
         j.close(1)
         prepare = ["settle", "prepare", 1, "--out"]
-        for flags in (["again"], ["again", "--anyway"], ["again", "--last-sent", 1]):
+        for flags in (["again"], ["again", *anyway("restored")], ["again", "--last-sent", 1]):
             j.refused("restored from a backup", *prepare, *flags)
         j.refused("other instructions", *prepare, "rtgs1")
         j.refused("other instructions", *prepare, "rtgs1", "--none-sent")
@@ -232,8 +232,8 @@ def restore(original: Named, dir: Path) -> None:
         assert "may have lost a cover" in dry(covered, *final)
         covered.refused("no such part of a cover-1", *final, "--expect", "rtgs")
         covered.refused("restored from a backup", *cover, "--paid", "0.10")
-        covered.refused("as it was taken", *cover, "--sent", "rtgs")
-        covered.refused("never replaced", *cover, "--none-sent")
+        covered.refused("as it was taken", *cover, *NOTHING, "--sent", "rtgs")
+        covered.refused("never replaced", *cover, *NOTHING, "--none-sent")
         assert "do not send it again" in covered.tercet(*cover, "--paid", "0.10", "--sent", "rtgs")[1]
         covered.tercet(*final, "--expect", "rtgs")
         assert covered.files("rtgs") == covering
@@ -264,7 +264,7 @@ def mistyped_cover(node: Any, dir: Path) -> None:
     folders = ["--out", "rtgs", "--notices", "notices"]
     cover = ["settle", "cover", 1, "--share", "shares.csv", *folders, "--defaulter", "A", "--paid"]
     assert '0.10 CNY of collateral on "pledge"' in dry(j, *cover, "0.90")
-    j.tercet(*cover, "0.90")
+    j.tercet(*cover, "0.90", *anyway("unusual-step", "payee-in-default"))
     central.refuse(j.dir / "rtgs/mistyped-1-CNY-cover-1-cancel.csv")
     j.refused("--correct", *cover, "0.09")
     j.refused("on other terms", *cover, "0.95", "--correct")

@@ -37,18 +37,16 @@ class Books:
 
     def __init__(self, cluster, clients, name, method="Append"):
         self.cluster, self.clients, self.name, self.method = cluster, clients, name, method
-        self.client, self.dir, self.date, self.is_production = clients[OPERATOR], cluster.dir / name, DAY, False
+        self.client, self.dir, self.date = clients[OPERATOR], cluster.dir / name, DAY
         self.dir.mkdir()
         (self.dir / "shares.csv").write_text(f"participant,share\n{B},1\n{C},1\n")
 
     def create(self, **rules):
         return self.client.ask("CreateJournal", name=self.name, business_date=self.date, currencies=[{"code": "CNY"}], **rules)
 
-    def open(self, production=True):
-        """A and B have a cap of 1,000.00, and C has no floor."""
-        rules = {"accounts": "DECLARED_FOR_PRODUCTION"} if production else {"accounts": "DECLARED", "days": "SESSIONS"}
-        self.is_production = self.create(production=production, **rules).production
-        assert self.is_production == production
+    def open(self, **choices):
+        """A and B have a cap of 1,000.00, and C has the floor 0 by default."""
+        self.create(**choices)
         cap = [{"currency": "CNY", "floor": -1000_00}]
         banks = [account(bank, "POSITION", participant=bank, limits=[] if bank == C else cap) for bank in (A, B, C)]
         self.append(*banks, account("HOUSE", "SETTLEMENT", participant="HOUSCNBJ"), account("fund", "INTERNAL"))

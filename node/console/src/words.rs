@@ -34,19 +34,6 @@ impl Tone {
             Self::Bad => "bad",
         }
     }
-
-    /// Empty for a change of an account, which names no role.
-    pub(crate) const fn account_role(self, role: v1::account_rule::Role) -> &'static str {
-        use v1::account_rule::Role;
-        match role {
-            Role::Unspecified => "",
-            Role::Position => self.t("Position", "头寸账户"),
-            Role::Customer => self.t("Customer", "客户账户"),
-            Role::Settlement => self.t("Settlement", "结算账户"),
-            Role::Transit => self.t("Transit", "过渡账户"),
-            Role::Internal => self.t("Internal", "内部账户"),
-        }
-    }
 }
 
 /// Formats one of two texts, by the language.
@@ -103,6 +90,19 @@ impl Lang {
         match class {
             v1::DurabilityClass::Geo => self.t("geo", "异地级 (geo)"),
             _ => self.t("city", "同城级 (city)"),
+        }
+    }
+
+    /// Empty for a change of an account, which names no role.
+    pub(crate) const fn account_role(self, role: v1::account_rule::Role) -> &'static str {
+        use v1::account_rule::Role;
+        match role {
+            Role::Unspecified => "",
+            Role::Position => self.t("Position", "头寸账户"),
+            Role::Customer => self.t("Customer", "客户账户"),
+            Role::Settlement => self.t("Settlement", "结算账户"),
+            Role::Transit => self.t("Transit", "过渡账户"),
+            Role::Internal => self.t("Internal", "内部账户"),
         }
     }
 
