@@ -319,7 +319,6 @@ mod tests {
             include_str!("../../docs/developers/guarantees.md"),
             include_str!("../../docs/clearing/clearing.md"),
             include_str!("../../docs/clearing/production.md"),
-            include_str!("../../docs/clearing/other-journals.md"),
             include_str!("../../docs/clearing/import.md"),
             include_str!("../../docs/clearing/spreadsheets.md"),
             include_str!("../../docs/clearing/settlement.md"),
@@ -354,7 +353,10 @@ mod tests {
         for line in lines {
             assert!(!line.contains("http://"), "{line}");
             let words: Vec<_> =
-                words(&line.replace("DAY_HASH", &"0".repeat(64))).iter().map(Into::into).collect();
+                words(&line.replace("$DAY_HASH", "DAY_HASH").replace("DAY_HASH", &"0".repeat(64)))
+                    .iter()
+                    .map(Into::into)
+                    .collect();
             match Line::new(&root, &words).matches(&mut built) {
                 // It may come from the environment.
                 Err(error) if !error.to_string().contains("--certs <DIR>") => panic!("{line}: {error}"),

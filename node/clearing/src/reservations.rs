@@ -41,8 +41,9 @@ impl<'a> Reservations<'a> {
     #[must_use]
     pub fn reserved(&self, journal: &v1::Journal, account: &v1::Account) -> Reserved {
         let Some(rule) = &account.rule else { return Reserved::No };
-        let is_pool =
-            journal.all_rules_from > 0 && rule.role() == Role::Transit && !rule.participant.is_empty();
+        let is_pool = (1..account.declared_seq).contains(&journal.all_rules_from)
+            && rule.role() == Role::Transit
+            && !rule.participant.is_empty();
         let by_role = journal.production
             && is_reserved_by_role(rule.role(), account.declared_seq, journal.open_accounts_until);
         match self.in_production(rule) {
