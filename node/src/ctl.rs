@@ -382,7 +382,7 @@ mod tests {
             "read --journal j --from 1 --to 10 --local",
             "tail --journal j --from 7",
             "balance --journal j AB --json",
-            "journal create j --currency CNY --business-date 2026-01-05 --declared-accounts --sessions --roll-late",
+            "journal create j --currency CNY --business-date 2026-01-05 --sessions --roll-late",
             "account declare AB --journal j --participant ABCDCNBJ --role position --currency CNY --floor=-1000.00",
             "account limit AB --journal j --currency CNY --floor 0",
             "account limit AB --journal j --currency CNY --cap 1,000.00",

@@ -9,7 +9,24 @@ import zipfile
 
 import openpyxl
 import pytest
-from kit import ALONE, DAY, EXIT_IN_PART, EXIT_INPUT, EXIT_REFUSED, EXIT_UNKNOWN, GEO, NEXT_DAY, ROOT, Client, Cluster, Pki, eventually, is_denied, reason_of, wait_for
+from kit import (
+    ALONE,
+    DAY,
+    EXIT_IN_PART,
+    EXIT_INPUT,
+    EXIT_REFUSED,
+    EXIT_UNKNOWN,
+    GEO,
+    NEXT_DAY,
+    ROOT,
+    Client,
+    Cluster,
+    Pki,
+    eventually,
+    is_denied,
+    reason_of,
+    wait_for,
+)
 from kit.console import payment
 from kit.production import OPERATOR, REASON, WRITER, A, B, Books, C, account, anyway, note, waiver
 from kit.protocol import DECLARED, SESSIONS

@@ -44,18 +44,17 @@ impl<'a> Reservations<'a> {
         let is_pool = (1..account.declared_seq).contains(&journal.all_rules_from)
             && rule.role() == Role::Transit
             && !rule.participant.is_empty();
-        let by_role = journal.production
+        let is_reserved = journal.production
             && is_reserved_by_role(rule.role(), account.declared_seq, journal.open_accounts_until);
-        match self.in_production(rule) {
-            Reserved::ByDefault | Reserved::ExceptFees if !by_role => Reserved::No,
+        match self.by_role(rule) {
+            Reserved::ByDefault | Reserved::ExceptFees if !is_reserved => Reserved::No,
             Reserved::ByDefault if is_pool => Reserved::Pool,
             reserved => reserved,
         }
     }
 
     /// The same by the account's role alone, as in a journal that has reserved accounts by their role from its beginning.
-    #[must_use]
-    pub fn in_production(&self, rule: &v1::AccountRule) -> Reserved {
+    fn by_role(&self, rule: &v1::AccountRule) -> Reserved {
         let marking = self.0.get(reservation(&rule.account).as_str()).map(|it| (it.role(), it.status()));
         match marking {
             _ if is_cover_account(&rule.account, rule.role(), &rule.participant) => Reserved::Explicitly,
@@ -114,7 +113,7 @@ mod tests {
         ] {
             let accounts =
                 [v1::Account { rule: Some(rule(marking, Role::Internal, status)), ..Default::default() }];
-            let found = Reservations::new(&accounts).in_production(&rule("a", role, Status::Open));
+            let found = Reservations::new(&accounts).by_role(&rule("a", role, Status::Open));
             assert_eq!(found, expected, "{role:?} with {marking}");
         }
     }

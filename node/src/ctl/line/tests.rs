@@ -105,7 +105,7 @@ fn the_variable_gives_a_missing_journal_and_never_filters() {
         ("journal show", "journal=e"),
         ("journal show j", "name=j"),
         ("journal create --journal j --currency CNY --business-date 2026-01-05", "journal=j"),
-        ("journal amend --session-caps", "journal=e"),
+        ("journal amend --class geo", "journal=e"),
         ("day cut --closing 2026-01-05 --next 2026-01-06", "journals=e"),
         ("import inbox", "journal=e"),
         ("import inbox --dry-run", "check=true"),
