@@ -24,8 +24,8 @@ use tercet_cli::sample::{BUSINESS_DATE, CURRENCY, CURRENCY_DIGITS, JOURNAL, SEND
 const ASIDE: &str = "demo-";
 /// What a bank may owe at most: 1,000,000.00.
 const DEBIT_CAP: i64 = 100_000_000;
-/// What the sending bank may owe at most, which covers all orders of a day: 25,000,000.00.
-const SENDER_CAP: i64 = 2_500_000_000;
+/// What the sending bank may owe at most, which covers all orders of a day: 50,000,000.00.
+const SENDER_CAP: i64 = 5_000_000_000;
 /// The business date after the sample's.
 pub(super) const NEXT_DATE: &str = "1999-01-05";
 /// The amounts of the payment that is reversed, and of the one that is refused: 1,000.00 and 5,000,000.00.
