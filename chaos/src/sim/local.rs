@@ -175,7 +175,7 @@ impl Journals for Local {
 
 impl Host for Local {
     /// Only risks stop a PREPARED.
-    fn warn(&self, _: &str) {}
+    fn notify(&self, _: tercet_clearing::Notice, _: &str) {}
 
     fn now_s(&self) -> i64 {
         self.common.net.trace().now_s()

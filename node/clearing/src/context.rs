@@ -186,13 +186,8 @@ pub type Progress = Box<dyn Fn(u64) + Send + Sync>;
 
 /// The program in which clearing runs.
 pub trait Host: Send + Sync {
-    /// Tells the user something that does not stop the work.
-    fn warn(&self, message: &str);
-
     /// Tells the user something harmless. Whatever may be wrong with money is a doubt instead.
-    fn notify(&self, _notice: crate::Notice, message: &str) {
-        self.warn(message);
-    }
+    fn notify(&self, notice: crate::Notice, message: &str);
 
     /// The message about a risk or a doubt, with what this program's user can do about its cause.
     fn advise(&self, objection: &Refusal) -> String {
@@ -242,7 +237,7 @@ pub(crate) struct Quiet;
 
 #[cfg(test)]
 impl Host for Quiet {
-    fn warn(&self, _: &str) {}
+    fn notify(&self, _: crate::Notice, _: &str) {}
 
     fn now_s(&self) -> i64 {
         0

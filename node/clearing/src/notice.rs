@@ -3,6 +3,9 @@
 //! Invariant: no notice is about money, an instruction, a delivery or a verdict that may be wrong. That is a
 //! [`Doubt`](crate::overrides::Doubt), which stops the step.
 
+#[cfg(test)]
+mod tests;
+
 macro_rules! notices {
     ($($variant:ident $name:literal $why:literal,)*) => {
         /// A kind of harmless warning.

@@ -282,7 +282,7 @@ impl Journals for Connection {
 
 impl Host for Connection {
     /// The oracle judges what happens to the money, whatever was said about it.
-    fn warn(&self, _: &str) {}
+    fn notify(&self, _: tercet_clearing::Notice, _: &str) {}
 
     fn now_s(&self) -> i64 {
         self.ledger.net.trace().now_s()

@@ -338,7 +338,7 @@ impl Journals for Memory {
 
 impl Host for Memory {
     /// The oracle judges what happens to the money, whatever was said about it.
-    fn warn(&self, _: &str) {}
+    fn notify(&self, _: tercet_clearing::Notice, _: &str) {}
 
     fn now_s(&self) -> i64 {
         NOW_S

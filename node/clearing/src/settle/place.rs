@@ -227,8 +227,6 @@ impl<'a> Attempts<'a> {
 }
 
 impl Host for Attempts<'_> {
-    fn warn(&self, _: &str) {}
-
     fn notify(&self, notice: Notice, message: &str) {
         if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert(message.to_owned()) {
             self.outer.host.notify(notice, message);

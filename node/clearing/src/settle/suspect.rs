@@ -57,7 +57,7 @@ mod tests {
     struct Advising(&'static str);
 
     impl Host for Advising {
-        fn warn(&self, _: &str) {}
+        fn notify(&self, _: crate::Notice, _: &str) {}
 
         fn advise(&self, objection: &Refusal) -> String {
             format!("{objection}{}", self.0)

@@ -5,17 +5,13 @@ use tercet_proto::client::Client;
 use tercet_proto::refusal::Refusal;
 
 use crate::common::advice::advised;
-use crate::common::output::{progress_bar, progress_bytes, progress_counter, warn};
+use crate::common::output::{progress_bar, progress_bytes, progress_counter};
 
 pub(super) struct Terminal;
 
 impl Host for Terminal {
     fn notify(&self, notice: tercet_clearing::Notice, message: &str) {
         crate::common::output::notify(notice, message);
-    }
-
-    fn warn(&self, message: &str) {
-        warn(message);
     }
 
     fn advise(&self, objection: &Refusal) -> String {

@@ -69,7 +69,7 @@ impl Lines {
     }
 }
 
-/// Writes a notice to standard error. A process that runs a node does not wait for it.
+/// Writes progress or a line of a report to standard error; a warning needs [`notify`]. A process that runs a node does not wait for it.
 pub fn notice(text: &str) {
     tercet_replica::stderr::say(text);
 }
@@ -85,15 +85,6 @@ pub fn report_as_json() {
 /// Whether warnings and the failure are JSON.
 pub(crate) fn reports_as_json() -> bool {
     IS_JSON.load(Ordering::Relaxed)
-}
-
-/// Writes a warning to standard error.
-pub(crate) fn warn(message: &str) {
-    if IS_JSON.load(Ordering::Relaxed) {
-        notice(&json!({ "warning": { "message": message } }).to_string());
-    } else {
-        tercet_replica::stderr::warn(&format!("tercet: warning: {message}"));
-    }
 }
 
 /// Writes a harmless notice to standard error. Whatever may be wrong with money stops the command instead.

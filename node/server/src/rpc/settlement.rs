@@ -200,7 +200,7 @@ impl Journals for Local<'_> {
 
 impl Host for Local<'_> {
     /// Whatever matters to the caller is among the plan's risks.
-    fn warn(&self, _: &str) {}
+    fn notify(&self, _: tercet_clearing::Notice, _: &str) {}
 
     fn now_s(&self) -> i64 {
         tercet_base::clock::now_s()
