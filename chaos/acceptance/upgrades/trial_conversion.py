@@ -4,7 +4,8 @@ import json
 import shlex
 
 import pytest
-from kit import EXIT_REFUSED, json_lines, payment, run_tercet, wait_for
+from kit import EXIT_REFUSED, json_lines, run_tercet, wait_for
+from kit.entries import payment
 from kit.recorded import Recorded
 
 

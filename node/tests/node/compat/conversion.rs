@@ -34,34 +34,33 @@ pub(super) fn is_moved(field: &str) -> bool {
 
 /// Fails unless the raise is refused until each journal is decided, and then gives it every rule and keeps its entries.
 pub(super) fn convert(cluster: &Cluster) -> Result<(), String> {
-    let run = |line: &str, who: &str, is_expected: &dyn Fn(&Ended) -> bool| {
-        let certs =
-            if cluster.path("certs").exists() { format!("--certs certs/{who}") } else { String::new() };
+    let run = |line: &str, is_expected: &dyn Fn(&Ended) -> bool| {
+        let certs = if cluster.path("certs").exists() { "--certs certs/ops" } else { "" };
         retry(|| {
             let ended = cluster.run(&format!("{line} {certs}"))?;
             if is_expected(&ended) { Ok(ended.stdout) } else { Err(format!("tercet {line}: {ended:?}")) }
         })
     };
-    let ask = |line: &str, who: &str| json_values(&run(line, who, &|ended| ended.code == Some(0))?);
+    let ask = |line: &str| json_values(&run(line, &|ended| ended.code == Some(0))?);
     let mut before = BTreeMap::<String, Vec<Value>>::new();
-    for journal in ask("journal list --json", "gateway")? {
+    for journal in ask("journal list --json")? {
         let name = journal["name"].as_str().expect("a name");
         let chain = vec![journal["creationRecord"].clone(), journal["head"].clone()];
         before.extend((!name.starts_with('_')).then(|| (name.to_owned(), chain)));
     }
-    run("level raise --json", "ops", &|ended| {
+    run("level raise --json", &|ended| {
         ended.code == Some(3) && ended.stderr.contains("conversion-undecided")
     })?;
     for name in before.keys() {
         let answers = "--accept-rules --floors unlimited --class geo --reason upgrade --json";
-        ask(&format!("journal decide --journal {name} {answers}"), "gateway")?;
+        ask(&format!("journal decide --journal {name} {answers}"))?;
     }
-    ask("level raise --json", "ops")?;
+    ask("level raise --json")?;
     for (name, chain) in &before {
-        ask(&format!("journal check --journal {name} --json"), "gateway")?;
+        ask(&format!("journal check --journal {name} --json"))?;
         let seq = chain[1]["seq"].as_str().expect("a seq");
-        let journal = ask(&format!("journal show --journal {name} --json"), "gateway")?;
-        let kept = ask(&format!("read --journal {name} --from {seq} --to {seq}"), "gateway")?;
+        let journal = ask(&format!("journal show --journal {name} --json"))?;
+        let kept = ask(&format!("read --journal {name} --from {seq} --to {seq}"))?;
         if (&journal[0]["creationRecord"], &kept[0]["chainHash"]) != (&chain[0], &chain[1]["chainHash"]) {
             return Err(format!("{name} had {chain:?}, and has {journal:?} with {kept:?}"));
         }

@@ -36,6 +36,12 @@ pub fn remedy(command: &Command) -> Remedy<'_> {
         Command::CreateJournal(_) | Command::CreateJournalWithPlainNames(_) => Remedy::Repeat,
         Command::RecordHistory(_) => Remedy::Merge,
         Command::SetAccess { toml, .. } => Remedy::Decide(Setting::Access(toml)),
+        // It let payments go on while the remote site was away. Repeating it would give up class geo without an emergency.
+        Command::SetPolicy { policy, at_once }
+            if policy.adaptive && *at_once || policy.is_for_emergency() =>
+        {
+            Remedy::Obsolete
+        }
         Command::SetPolicy { policy, .. } => Remedy::Decide(Setting::Policy(policy)),
         Command::SetTopology { topology, .. } | Command::ReviseTopology { topology, .. } => {
             Remedy::Decide(Setting::Topology(topology))
