@@ -322,12 +322,4 @@ mod tests {
         }
         assert_eq!(first.outcome.trace, again.outcome.trace);
     }
-
-    /// A program that plans again after a kill gets no refusal. In this seed, its earlier FINAL is booked between the reads of the new plan.
-    #[test]
-    fn a_plan_notices_the_final_that_overtakes_it() {
-        let ran = super::run(914, None).unwrap();
-        assert_eq!(ran.outcome.violations, [""; 0]);
-        assert!(ran.seen["sessions settled by a program"] > 0, "{:?}", ran.seen);
-    }
 }

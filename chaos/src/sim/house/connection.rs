@@ -122,6 +122,12 @@ impl Connection {
         }
     }
 
+    /// How many calls have begun, if it is never killed.
+    #[cfg(test)]
+    pub(super) fn calls(&self) -> i64 {
+        (-1 - self.life.load(Ordering::Relaxed)) / 3
+    }
+
     /// Ends when the command is killed, after `life` thirds of a call.
     pub(in crate::sim) async fn die_after(&self, life: u64) {
         self.life.store(life.cast_signed(), Ordering::Relaxed);

@@ -56,8 +56,13 @@ fn numbers(index: u32) -> [u32; 2] {
 /// Replaces a day's script by that of a month.
 fn draw(seed: u64, rng: &mut SmallRng) -> Script {
     // The fund is too small for most defaults, so the survivors pay, too.
-    let mut script =
-        Script { fund: 3_000, sessions: Vec::new(), hold_timeout_seconds: 60, ..Script::draw(seed, rng) };
+    let mut script = Script {
+        fund: 3_000,
+        overrides: false,
+        sessions: Vec::new(),
+        hold_timeout_seconds: 60,
+        ..Script::draw(seed, rng)
+    };
     let [_, defaulted] = numbers(rng.random_range(2..15));
     for number in (0..).take(DAYS.len()).flat_map(numbers) {
         let mut session = Session { default: None, ..script.draw_session(rng, number) };

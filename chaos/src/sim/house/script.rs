@@ -101,6 +101,8 @@ pub(super) struct Session {
 #[derive(Debug)]
 pub(super) struct Script {
     pub(super) class: DurabilityClass,
+    /// Whether the operators override the doubts about a default. Otherwise a doubt blocks their work.
+    pub(super) overrides: bool,
     pub(super) currencies: &'static [&'static str],
     /// The number of POSITION accounts of each bank.
     pub(super) accounts: [usize; BANKS.len()],
@@ -137,6 +139,7 @@ impl Script {
     pub(super) fn draw(seed: u64, rng: &mut SmallRng) -> Self {
         let mut script = Self {
             class: if seed.is_multiple_of(2) { DurabilityClass::Geo } else { DurabilityClass::City },
+            overrides: true,
             currencies: pick(rng, [&["CNY"][..], &["CNY", "USD"]]),
             accounts: BANKS.map(|_| pick(rng, [1, 1, 2, 3])),
             fund: pick(rng, [0, 3_000, 3_000, 1_000_000]),

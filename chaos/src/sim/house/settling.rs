@@ -66,9 +66,13 @@ impl House<'_> {
     /// Overrides the doubt that a refusal names. False: there is none to add.
     fn add_override(&self, order: &mut Order, failure: &Failure) -> bool {
         let named = failure.refusal.as_deref().and_then(Finding::behind);
-        let Some(finding) = named.filter(|it| !order.overrides.allows(it.doubt)) else { return false };
+        let Some(finding) = named.filter(|it| self.script.overrides && !order.overrides.allows(it.doubt))
+        else {
+            return false;
+        };
         order.overrides.doubts.push(finding.doubt);
         order.overrides.reason = "the board has decided".into();
+        self.cluster.trace().event(format_args!("clearing: {} is overridden", finding.doubt));
         self.count("doubts overridden");
         true
     }
@@ -362,5 +366,80 @@ impl House<'_> {
         repaid.await.map_err(blocked("settle repay"))?;
         self.instruct()?;
         self.central_bank.borrow_mut().execute()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Poll;
+
+    use futures::FutureExt;
+    use rand::SeedableRng;
+    use rand::rngs::SmallRng;
+    use tercet_clearing::Journals;
+
+    use super::super::connection::Connection;
+    use super::super::script::{Channel, Payment, Phases, Script};
+    use super::super::{DAY, play, run_story, sound_plan};
+    use super::*;
+
+    impl House<'_> {
+        /// Prepares a new session, and books its FINAL while a program's second plan waits. The higher the session's number, the more calls
+        /// that plan has still to make.
+        async fn overtake_plan(&self, number: u32) -> Result<(), Unmet> {
+            let drawn = self.script.draw_payment(&mut self.rng.borrow_mut(), format!("P-{number}"));
+            let payment = Payment { channel: Channel::Program, phases: Phases::One, ..drawn };
+            let request = v1::PlanSettlementRequest {
+                journal: JOURNAL.into(),
+                session: number,
+                currency: payment.currency.into(),
+                reference: format!("RTGS-{number}"),
+            };
+            let session =
+                Session { number, payments: vec![payment], default: None, is_settled_by_program: true };
+            self.pay(&session).await?;
+            self.close(&session).await?;
+            self.prepare(&session).await?;
+
+            let [first, second] = [0, 1].map(|client| Connection::new(self.cluster, OPERATORS[0], client));
+            let plan = async |connection: &Connection| {
+                settle::outline(Context { journals: connection, host: connection }, &request).await
+            };
+            let book = async |plan: Result<v1::SettlementPlan, Failure>| {
+                let Some(finalise) = plan.map_err(blocked("a plan"))?.finalise else { return Ok(()) };
+                first.append(finalise).await.map(drop).map_err(|error| format!("session {number}: {error}"))
+            };
+            let (earlier, mut later) = (Box::pin(plan(&first)).await, Box::pin(plan(&second)));
+            let ended = poll_fn(|waker| match later.poll_unpin(waker) {
+                Poll::Pending if second.calls() + i64::from(number) > first.calls() => Poll::Ready(None),
+                polled => polled.map(Some),
+            })
+            .await;
+            book(earlier).await?;
+            match ended {
+                Some(_) => Err(format!("session {number}: the plan has not waited")),
+                None => book(later.await).await,
+            }
+        }
+    }
+
+    /// A program that plans again after a kill gets no refusal, although its earlier FINAL is booked between the reads of the new plan.
+    #[test]
+    fn a_plan_notices_the_final_that_overtakes_it() {
+        let mut rng = SmallRng::seed_from_u64(1);
+        let script = Script::draw(1, &mut rng);
+        let ran = run_story(&sound_plan(1), (script, rng), None, async |house| {
+            let story = async {
+                house.open().await?;
+                for number in 1..=12 {
+                    Box::pin(house.overtake_plan(number)).await?;
+                }
+                Ok(())
+            };
+            play(house.cluster, DAY, Box::pin(story)).await
+        })
+        .unwrap();
+        assert_eq!(ran.outcome.violations, [""; 0]);
     }
 }
