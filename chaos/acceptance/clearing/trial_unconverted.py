@@ -3,7 +3,8 @@
 import json
 
 import pytest
-from kit import DAY, EXIT_REFUSED, payment, tercet_says
+from kit import DAY, EXIT_REFUSED, tercet_says
+from kit.entries import payment
 from kit.recorded import Recorded
 
 
