@@ -129,21 +129,25 @@ def a_limit_for_one(limited):
     expect_refusal(lambda: [limited.status() for _ in range(1000)], "RATE_LIMITED")
 
 
-def mistyped_names_get_warnings(admin, apply):
-    """Without a production journal the table is applied, and both the command and a program learn the likely names."""
-    mistyped = TABLE + grant("svc/payroll", "writer", journals=["Salaries"]) + '\n[[denied]]\nwho = "svc/Writer"\n'
-    journal = 'grants[9]: "Salaries" matches no journal; is "salaries" meant?'
-    denial = 'denied[0]: "svc/Writer" matches nobody who has a grant; is "svc/writer" meant?'
-    said = succeeded(apply(mistyped))
-    assert said.count(journal) == said.count(denial) == 1, said
+def mistyped_names(admin, apply):
+    """A name that looks like a journal's or a holder's is refused until it is confirmed. That of a journal to come gets a notice."""
+    for typo, why in (
+        (grant("svc/payroll", "writer", journals=["Salaries"]), 'grants[9]: "Salaries" matches no journal; is "salaries" meant?'),
+        ('\n[[denied]]\nwho = "svc/Writer"\n', 'denied[0]: "svc/Writer" matches nobody who has a grant; is "svc/writer" meant?'),
+    ):
+        done, said = apply(TABLE + typo)
+        assert not done and f"ACCESS_REFUSED: toml: {why}" in said, said
+    early, notice = TABLE + grant("svc/payroll", "writer", journals=["bonuses"]), 'grants[9]: "bonuses" matches no journal'
+    said = succeeded(apply(early))
+    assert said.count(notice) == 1, said
 
     def version_of(toml):
         table = admin.admin("GetAccess")
         return table.version if table.toml == toml else None
 
-    confirmed = mistyped + "# intended: svc/Writer\n"
-    answer = admin.admin("SetAccess", toml=confirmed, follows=wait_for("the mistyped table", lambda: version_of(mistyped)))
-    assert list(answer.warnings) == [journal], answer
+    confirmed = early + grant("svc/pensions", "writer", journals=["pensions"]) + '\n[[denied]]\nwho = "svc/Writer"\n# intended: svc/Writer\n'
+    answer = admin.admin("SetAccess", toml=confirmed, follows=wait_for("the early table", lambda: version_of(early)))
+    assert list(answer.warnings) == [notice, 'grants[10]: "pensions" matches no journal'], answer
     wait_for("the confirmed table", lambda: version_of(confirmed))
     said = succeeded(apply(TABLE))
     assert "matches" not in said, said
@@ -201,7 +205,7 @@ def trial(dir):
         assert not good and "PERMISSION_DENIED" in said, said
         cells = matrix(cluster, clients)
         journals_are_hidden(clients)
-        mistyped_names_get_warnings(Client(cluster["b1"].client_port, credentials=credentials["human/security"]), apply)
+        mistyped_names(Client(cluster["b1"].client_port, credentials=credentials["human/security"]), apply)
         a_limit_for_one(Client(cluster["a2"].client_port, credentials=Pki.credentials(cluster.pki.client(LIMITED))))
         took = a_role_that_ends(cluster, clients, apply)
         a_stolen_node_is_shut_out(cluster, apply, clients["human/operator"])
