@@ -30,7 +30,13 @@ pub async fn check(context: Context<'_>, order: &Order) -> Result<Checked, Failu
             .while_doing("the check needs the access table, which a clearing operator may read")
     })?;
     let attempts = Attempts::new(context);
-    let books = Books::load_any(attempts.context(), &Order { session: 0, ..order.clone() }).await?;
+    let checked = Box::pin(read(attempts.context(), order)).await?;
+    // A step that comes between the reads makes the accounts disagree with the records.
+    if checked.suspects.is_empty() { Ok(checked) } else { Box::pin(read(attempts.context(), order)).await }
+}
+
+async fn read(context: Context<'_>, order: &Order) -> Result<Checked, Failure> {
+    let books = Books::load_any(context, &Order { session: 0, ..order.clone() }).await?;
     restored::recorded(&books).await?;
     let Exposure { items: exposure, found, records, .. } =
         Exposure::read(&books, &books.sessions().await?, |_| true).await?;

@@ -24,7 +24,7 @@ use crate::context::{Context, Host, Progress, Work};
 use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo};
 use crate::once;
-use crate::overrides::Finding;
+use crate::overrides::{Doubt, Finding};
 use crate::records::settlement_key;
 
 /// Maximum number of times that a step is planned.
@@ -203,6 +203,8 @@ impl<'a> Attempts<'a> {
     }
 
     /// Runs a step, and again while it is refused only because another one came between its reads and its append.
+    ///
+    /// One that came between two reads can raise a false doubt, so a doubt counts only if two attempts in a row have it.
     pub(super) async fn run<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         step: impl Fn() -> F,
@@ -216,9 +218,17 @@ impl<'a> Attempts<'a> {
                     .as_ref()
                     .is_some_and(|it| reasons.contains(&it.reason) && Finding::behind(it).is_none())
         };
+        let doubt_in = |failure: &Failure| {
+            let finding = failure.refusal.as_deref().and_then(Finding::behind);
+            finding.filter(|it| failure.kind == FailureKind::Refused && it.doubt != Doubt::NoRemoteSite)
+        };
+        let mut last_doubt = None;
         for _ in 1..ATTEMPTS {
             match Box::pin(step()).await {
                 Err(failure) if is_overtaken(&failure) => {}
+                Err(failure) if doubt_in(&failure).is_some() && doubt_in(&failure) != last_doubt => {
+                    last_doubt = doubt_in(&failure);
+                }
                 ended => return ended,
             }
         }
