@@ -114,12 +114,13 @@ class Journal:
         declare_banks(self.endpoint[1], self.name, banks)
 
     def advice(self) -> str:
-        """The message with which the last command has failed."""
+        """The message with which the last import has failed."""
         return str(json.loads(self.stderr.splitlines()[-1])["error"]["message"])
 
     def run(self, *words: object, code: int = 0) -> list[Row]:
         done = finished(self.command(*words), code, timeout=300)
-        self.stderr = done.stderr
+        if words[0] == "import":
+            self.stderr = done.stderr
         return json_lines(done.stdout)
 
     def inbox(self, *texts: str) -> Path:
