@@ -175,7 +175,8 @@ def the_ledger_refuses_a_second_channel_and_an_alias(house):
 
 
 def prepare_stops_at_an_unfunded_payout(house):
-    house.open().append(OPERATOR, {"key": "from-nowhere", "kind": "PAYMENT", "postings": postings("deposits", B, 900_000_00)})
+    house.open().run("account declare equity --role internal --unlimited")
+    house.append(OPERATOR, {"key": "from-nowhere", "kind": "PAYMENT", "postings": postings("equity", B, 900_000_00)})
     house.run("session close 1")
     said = house.run("settle prepare 1 --out rtgs", code=EXIT_REFUSED)
     assert "900,000.00" in said and "--anyway=unfunded" in said, said

@@ -93,7 +93,7 @@ def funding(node: Any, dir: Path) -> None:
     j.declare("fees")
     j.declare("deposits", "transit")
     j.declare("fund", "internal", "--currency", "CNY", "--floor=-90.00")
-    for session, entry in enumerate([pay("A", "fees", 5), pay("fees", "A", 2), {**pay("deposits", "B", 50), "kind": "ADJUSTMENT"}], 1):
+    for session, entry in enumerate([pay("A", "fees", 5), pay("fees", "A", 2), pay("deposits", "B", 50)], 1):
         j.append(entry)
         j.close(session)
         j.settle(session)

@@ -89,6 +89,8 @@ const LAYERS: &[&str] = &[
     "copy_on_write",
     "placement",
     "records",
+    "floors",
+    "conversion",
     "doubts",
     "likeness",
     "ledger",

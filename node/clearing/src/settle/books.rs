@@ -28,6 +28,7 @@ use crate::house::{DEFAULT_HOUSE, house_name};
 use crate::once;
 use crate::overrides::Overrides;
 use crate::participants::{Banks, bank_name};
+use crate::reservations::{Reservations, Reserved};
 use tercet_proto::money::format_amount;
 
 /// A session is read backwards, so many entries at a time.
@@ -50,8 +51,8 @@ pub(super) struct Books<'a> {
     pub(super) houses: Vec<v1::Account>,
     /// The INTERNAL accounts by name.
     pub(super) internal: BTreeMap<String, v1::Account>,
-    /// The TRANSIT accounts, from which deposits come.
-    pub(super) transit: BTreeSet<String>,
+    /// The TRANSIT accounts, from which deposits come, each with whether only clearing operators may post to it.
+    pub(super) transit: BTreeMap<String, bool>,
     /// The last entry that a restore has kept. None: the journal was never restored.
     pub(super) restored_seq: Option<u64>,
     /// To which participant each name belongs.
@@ -145,20 +146,26 @@ impl<'a> Books<'a> {
             client.positions(journal, number).await?;
         let session = session.unwrap_or_default();
         let (mut banks, mut houses, mut internal) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        let mut transit = BTreeSet::new();
         let accounts = client.accounts(journal).await?;
         let names = Banks::new(&accounts, house_name(&accounts));
+        let journal = client.get_journal(journal).await?;
+        let reservations = Reservations::new(&accounts);
+        let is_transit =
+            |account: &&v1::Account| account.rule.as_ref().is_some_and(|it| it.role() == Role::Transit);
+        let is_reserved = |account| {
+            matches!(reservations.reserved(&journal, account), Reserved::ByDefault | Reserved::Explicitly)
+        };
+        let transit =
+            accounts.iter().filter(is_transit).map(|it| (name_of(it).to_owned(), is_reserved(it))).collect();
         for account in accounts {
             match account.rule.as_ref().map(v1::AccountRule::role) {
                 Some(Role::Position) => drop(banks.insert(name_of(&account).to_owned(), account)),
                 Some(Role::Settlement) => houses.push(account),
                 Some(Role::Internal) => drop(internal.insert(name_of(&account).to_owned(), account)),
-                Some(Role::Transit) => transit.extend([name_of(&account).to_owned()]),
                 _ => {}
             }
         }
         houses.sort_by_key(|account| account.declared_seq);
-        let journal = client.get_journal(journal).await?;
         let creation_hash = sha256(&journal.creation_record);
         Ok(Self {
             client,
@@ -470,7 +477,7 @@ impl Books<'static> {
             owners: OnceLock::new(),
             houses: Vec::new(),
             internal: BTreeMap::new(),
-            transit: BTreeSet::new(),
+            transit: BTreeMap::new(),
             restored_seq: None,
             names: Banks::default(),
             decisions: Decisions::default(),

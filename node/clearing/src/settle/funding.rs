@@ -1,6 +1,6 @@
 //! Finds pay-outs for which the clearing house gets no money.
 //!
-//! Pay-outs may exceed pay-ins by what the house holds already. That is a deposit, which is an ADJUSTMENT from a TRANSIT account, and what
+//! Pay-outs may exceed pay-ins by what the house holds already. That is a deposit, which comes from a TRANSIT account, and what
 //! comes from an INTERNAL account that cannot be overdrawn, such as a refunded fee or returned collateral.
 
 use tercet_proto::text::quote;
@@ -58,7 +58,11 @@ pub(super) async fn of_funding(
 
 /// Whether a posting to this account is the other side of a change in the banks' positions, and no deposit.
 pub(super) fn may_lack_funds(books: &Books<'_>, entry: &v1::Entry, account: &str, currency: &str) -> bool {
-    let is_deposit = entry.kind() == Kind::Adjustment && books.transit.contains(account);
+    // Where writers may use the account, a payment from it is no operator's word.
+    let is_deposit = books
+        .transit
+        .get(account)
+        .is_some_and(|is_reserved| *is_reserved || entry.kind() == Kind::Adjustment);
     let of_banks =
         entry.postings.iter().filter(|it| it.currency == currency && books.banks.contains_key(&it.account));
     !is_deposit && !books.banks.contains_key(account) && of_banks.map(credit_of).sum::<i128>() != 0

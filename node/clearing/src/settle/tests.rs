@@ -317,7 +317,7 @@ fn a_session_is_settled_in_each_currency_in_which_banks_have_paid() {
 fn only_deposits_and_accounts_that_hold_the_money_fund_a_payout() {
     use v1::entry::Kind::{Adjustment, Payment};
     let mut books = books(&POSITIONS);
-    books.transit.insert("deposits".into());
+    books.transit.extend([("deposits".into(), true), ("open".into(), false)]);
     let posting = |(account, credit): &(&str, i64)| v1::Posting {
         account: (*account).into(),
         side: if *credit < 0 { v1::posting::Side::Debit } else { v1::posting::Side::Credit }.into(),
@@ -325,8 +325,9 @@ fn only_deposits_and_accounts_that_hold_the_money_fund_a_payout() {
         currency: "CNY".into(),
     };
     for (kind, postings, expected) in [
-        (Adjustment, &[("deposits", -5), ("B", 5)][..], false),
-        (Payment, &[("deposits", -5), ("B", 5)], true),
+        (Payment, &[("deposits", -5), ("B", 5)][..], false),
+        (Adjustment, &[("open", -5), ("B", 5)], false),
+        (Payment, &[("open", -5), ("B", 5)], true),
         (Adjustment, &[("fund", -5), ("B", 5)], true),
         (Payment, &[("wallet", -5), ("pool", 5), ("A", -5), ("B", 5)], false),
     ] {

@@ -103,8 +103,8 @@ fn read_help(program: &str, command: &str, facts: &mut Facts) {
 
     let mut position = 0;
     for Item { section, heading, description } in items(&help) {
-        // A flag whose value may be left out is shown as `--anyway[=<DOUBT>]`.
-        let flag = heading.split([' ', '[']).take(2).find(|word| word.starts_with("--"));
+        // A flag whose value may be left out is shown as `--anyway[=<DOUBT>]`, and one that needs its `=` as `--anyway=<DOUBT>`.
+        let flag = heading.split([' ', '[', '=']).take(2).find(|word| word.starts_with("--"));
         match (section, flag) {
             ("Examples:", _) => {}
             _ if is_subcommand(section, heading) => {
