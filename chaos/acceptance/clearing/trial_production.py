@@ -487,7 +487,8 @@ def trial(dir):
         credentials = {who: Pki.credentials(cluster.pki.client(who)) for who in (OPERATOR, WRITER, ADMIN, "svc/nobody")}
         clients = {who: Client(cluster["b1"].client_port, credentials=credentials[who]) for who in (OPERATOR, WRITER)}
         (dir / "access.toml").write_text(ACCESS)
-        Books(cluster, clients, "admin").run(f"access apply {dir / 'access.toml'}", who=ADMIN)
+        # Its creation also asks for the messages by reflection, as a caller whom the table will deny.
+        Books(cluster, clients, "first").open().run(f"access apply {dir / 'access.toml'}", who=ADMIN)
         wait_for("the table is in force everywhere", lambda: all(is_denied(node, credentials["svc/nobody"]) for node in cluster))
 
         for method in ("Append", "AppendMany", "AppendStream"):
