@@ -22,6 +22,7 @@ use crate::bed::{Bed, BedArgs, note};
 use crate::kept::Kept;
 use crate::load::{BUSINESS_DATE, CURRENCY};
 use crate::settings::Setup;
+pub(crate) use crate::setup::entry;
 use crate::setup::{declare, journal};
 
 pub(crate) const NEXT_DATE: &str = "2026-01-06";
@@ -247,10 +248,6 @@ async fn fill(client: &Client, entries: impl Iterator<Item = Entry>) -> Result<(
 pub(crate) fn request(journal: &str, entries: Vec<Entry>) -> v1::AppendRequest {
     let on_refusal = OnRefusal::Record.into();
     v1::AppendRequest { journal: journal.to_owned(), entries, on_refusal, ..Default::default() }
-}
-
-pub(crate) fn entry(key: String, kind: Kind) -> Entry {
-    Entry { key, kind: kind.into(), business_date: BUSINESS_DATE.to_owned(), ..Default::default() }
 }
 
 pub(crate) fn bank(number: usize) -> String {

@@ -6,7 +6,6 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{self, AccountRule, AppendRequest, Consistency, Entry, Limit, Receipt};
 
-use crate::clearing::entry;
 use crate::load::{BUSINESS_DATE, CURRENCY};
 
 /// No load reaches this floor, but the nodes check it.
@@ -23,6 +22,10 @@ pub(crate) fn journal(name: &str) -> v1::CreateJournalRequest {
         business_date: BUSINESS_DATE.to_owned(),
         ..Default::default()
     }
+}
+
+pub(crate) fn entry(key: String, kind: Kind) -> Entry {
+    Entry { key, kind: kind.into(), business_date: BUSINESS_DATE.to_owned(), ..Default::default() }
 }
 
 /// Declares INTERNAL accounts that may go into debit, and returns the seq of the last. It may be repeated.

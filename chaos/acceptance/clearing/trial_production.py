@@ -381,9 +381,12 @@ class Command:
         self.books.run("settle prepare 1 --out rtgs-1 --timeout 3", (3, EXIT_UNKNOWN))
         assert not any(self.books.dir.glob("rtgs-1/*.xml"))
 
-    def finalise(self):
+    def finalise(self, override=None):
         """Ends when it is told that session 1 is settled. Returns whether it was told of a cover."""
         line = "settle final 1 --reference RTGS-1 --expect rtgs-1"
+        if override:
+            self.books.refuses(line, f"--anyway={override}")
+            line += anyway(override)
         if is_told := "SETTLEMENT_MISMATCH" in self.books.run(line, (0, 3)):
             shutil.copytree(self.books.dir / "rtgs", self.books.dir / "rtgs-1", dirs_exist_ok=True)
             self.books.run(line)
@@ -421,7 +424,9 @@ class Program:
         plan = self.books.plan()
         assert [risk.blocks for risk in risks(plan, "NOT_AT_REMOTE_SITE")] == [True] and plan.HasField("prepare"), plan
 
-    def finalise(self):
+    def finalise(self, override=None):
+        if override:
+            assert [risk.doubt for risk in self.books.plan().risks if risk.blocks] == [override]
         if (answer := self.books.answer(self.plan.finalise)).HasField("refused"):
             assert answer.refused.reason == "CONDITION_FAILED", answer
             self.plan = self.books.plan()
@@ -439,7 +444,7 @@ def a_retracted_final_is_sent_again(books, settler):
     assert settler.prepare(1) and not settler.finalise()
     books.run("settle retract 1 --reference RTGS-1")
     assert books.plan().stage == PREPARED
-    settler.finalise()
+    settler.finalise("reference-used")
     assert books.plan().stage == FINAL and books.balance(A) == 0
 
 

@@ -7,13 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{BufReader, Read, Write};
+use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use serde_json::json;
-use tercet_base::durable::Stream;
 use tercet_clearing::Notice;
 use tercet_ledger::ledger::names_of;
 use tercet_proto::client::{Client, ClientError};
@@ -29,26 +27,26 @@ use tercet_proto::v1::{Consistency, DurabilityClass};
 
 use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
+use self::replaced::Replaced;
 use self::stale::Stale;
 use crate::common::advice::advised;
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
-use crate::common::output::{
-    Lines, even_unread, hex, notify, print, printable, progress_bytes, progress_counter,
-};
+use crate::common::output::{Lines, even_unread, notify, print, printable, progress_bytes, progress_counter};
 use crate::journals::journal::ClassArg;
 use crate::money::format_count;
+use tercet_recovery::salvaged::IMPORT_AGAIN;
 use tercet_recovery::salvaged::holds::mark_holds;
 use tercet_recovery::salvaged::now::Now;
 use tercet_recovery::salvaged::references::repeated_seqs;
-use tercet_recovery::salvaged::{IMPORT_AGAIN, Salvaged};
 
 mod ahead;
 mod dates;
 mod input;
 mod recorded;
 mod records;
+mod replaced;
 mod stale;
 mod twins;
 
@@ -427,42 +425,6 @@ fn warn_of_odd_names(batch: &Batch, file: &str, seen: &mut BTreeSet<String>) {
                 &format!("{file}:{line}: {}: {} has {odd}{more}", place.field(), quote(name)),
             );
         }
-    }
-}
-
-/// The file that says which receipt of a lost city has become which one.
-struct Replaced {
-    name: String,
-    file: Stream,
-}
-
-impl Replaced {
-    fn create(path: &Path) -> Result<Self, Failure> {
-        let name = path.display().to_string();
-        let file = Stream::create(path).map_err(|error| Failure::input(format!("{name}: {error}")))?;
-        Ok(Self { name, file })
-    }
-
-    /// An entry without a number has never had a receipt, and a refusal replaces none.
-    fn add(&mut self, salvaged: &Salvaged, receipt: &v1::Receipt) -> Result<(), Failure> {
-        let (Some(seq), Some(entry_hash)) = (salvaged.seq, &salvaged.entry_hash) else { return Ok(()) };
-        if receipt.refused.is_some() {
-            return Ok(());
-        }
-        let key = salvaged.outcomes.as_ref().map_or(&receipt.key, |outcomes| &outcomes.then.key);
-        let mut line = json!({
-            "journal": salvaged.journal, "key": key,
-            "old": { "seq": seq, "entry_hash": entry_hash },
-            "new": { "seq": receipt.seq, "entry_hash": hex(&receipt.entry_hash) },
-        });
-        if *key != receipt.key {
-            line["new"]["key"] = json!(receipt.key);
-        }
-        writeln!(self.file, "{line}").map_err(|error| Failure::failed(format!("{}: {error}", self.name)))
-    }
-
-    fn finish(mut self) -> Result<(), Failure> {
-        self.file.sync().map_err(|error| Failure::failed(format!("{}: {error}", self.name)))
     }
 }
 

@@ -899,7 +899,8 @@ fn only_a_floor_below_zero_is_a_debit_cap() {
     let limit = |currency: &str, floor| v1::Limit { currency: currency.into(), floor, ceiling: None };
     let limits = vec![
         limit("CNY", Some(-1_000)),
-        limit("USD", Some(i64::MIN)),
+        limit("USD", Some(i64::MIN + 1)),
+        limit("GBP", Some(tercet_proto::limits::NO_FLOOR)),
         limit("EUR", Some(0)),
         limit("JPY", None),
     ];
