@@ -11,7 +11,9 @@ from kit.recorded import Recorded
 @pytest.mark.long
 def trial(dir):
     with Recorded(dir, "bc9efbb/open_work") as cluster:
-        cluster.serve()
+        for node in cluster:
+            node.start(*["--key-file", str(dir / "node.key")] * (node.name == "b1"))
+        cluster.leader()
 
         def run(line, code=0, entry=None):
             return tercet_says(*line.split(), "--journal", "plain", "--endpoint", cluster.endpoints, code=code, stdin=entry and json.dumps(entry))
