@@ -66,10 +66,15 @@ fn for_each_line(path: &str, each: &mut impl FnMut(&str, usize, &str)) {
 /// Whether a line writes a warning by other means than `notify`.
 fn warns(line: &str) -> bool {
     let line = line.to_lowercase();
-    let has_label = line.split('"').skip(1).step_by(2).any(|text| {
-        text == "warning" || ["warning:", "caution:", "attention:"].iter().any(|label| text.contains(label))
-    });
-    has_label || ["eprint", "stderr::warn", "stderr::say(", "warn!("].iter().any(|call| line.contains(call))
+    let has_label = line
+        .split('"')
+        .skip(1)
+        .step_by(2)
+        .any(|text| ["warning:", "caution:", "attention:"].iter().any(|label| text.contains(label)));
+    has_label
+        || [r#""warning":"#, "eprint", "stderr::warn", "stderr::say(", "warn!("]
+            .iter()
+            .any(|call| line.contains(call))
 }
 
 /// Whether a line calls `output::notice`, which writes any text.
