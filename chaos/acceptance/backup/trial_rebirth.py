@@ -251,7 +251,7 @@ def access(dir: Path) -> None:
         original.run_voters()
         a1, pki = original["a1"], original.pki
         eventually(lambda: a1.client.create_journal("j"))
-        ask(a1, "access", "apply", table(original.dir, '[[denied]]\nwho = "node/2"\n'), "--certs", pki.client("human/security"))
+        ask(a1, "access", "apply", table(original.dir, '[[denied]]\nwho = "node/2"\n# intended: node/2\n'), "--certs", pki.client("human/security"))
         a1._client = Client(a1.client_port, credentials=Pki.credentials(pki.client("svc/clearing")))
         fill(a1)
         backups.take(original, a1, "--certs", pki.client("svc/backup"))

@@ -175,7 +175,7 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
     moment = datetime.now(timezone(timedelta(hours=8)))
     journal.append(*(payment(f"wrong-{n}", 2, BANKS[0], BANKS[2], 1_000) for n in (1, 2, 3)))
     journal.append(payment("right-1", 2, BANKS[1], BANKS[2], 5))
-    journal.run("settle", "prepare", "2", "--out", operator.dir / "rtgs")
+    journal.run("settle", "prepare", "2", "--value-date", DAYS[2], "--out", operator.dir / "rtgs")
     journal.run("settle", "final", "2", "--reference", "RTGS-2", "--out", operator.dir / "notices")
     eventually(lambda: original["a1"].client.create_journal("later"))
     with Named(operator.dir, "corrected") as corrected:

@@ -37,7 +37,7 @@ def make(journal, dir):
     journal.create("--roll-late")
     journal.run("journal", "amend", "--add-currency", "JPY")
     house = {"account": "house", "participant": "CLEARING", "role": "SETTLEMENT"}
-    journal.declare(bank(a, CNY=-1000), bank(b, CNY=-1000), bank(c), bank(LONG, a, JPY=-5000), bank(odd, a), house)
+    journal.declare(bank(a, CNY=-1000), bank(b, CNY=-1000), bank(c), bank(LONG, a, JPY=-5000), {"account": odd, "role": "INTERNAL"}, house)
     journal.append(*(declaration(name) for name in "vwxy"))
     ids = {"messageId": "M", "instructionId": "I", "endToEndId": "@E", "transactionId": "T", "clearingSystemReference": "C", "uetr": UETR}
     journal.append(payment("first", 0, a, b, 700), payment("hold", 0, b, a, 50, kind="HOLD"))
