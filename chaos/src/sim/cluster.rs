@@ -243,7 +243,7 @@ impl Cluster {
                 return Err(format!("node {node_id} is not registered without any fault"));
             }
         }
-        if level == SPOKEN && !self.raise_level().await {
+        if !self.raise_level(level).await {
             return Err("the level is not raised without any fault".into());
         }
         for journal in self.journals() {
@@ -252,9 +252,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Proposes the newest level, and returns whether that is carried out.
-    pub(super) async fn raise_level(&self) -> bool {
-        self.propose(&Command::RaiseLevel { level: SPOKEN, outside: Vec::new() }).await
+    /// Proposes a level, and returns whether that is carried out.
+    pub(super) async fn raise_level(&self, level: u16) -> bool {
+        self.propose(&Command::RaiseLevel { level, outside: Vec::new() }).await
     }
 
     /// Tells group 0 of the topology, as the controller does.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tercet_replica::level::SPOKEN;
 use tercet_replica::raft::group::Group;
 use tercet_storage::disk::PowerLoss;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -29,7 +30,7 @@ pub(in crate::sim) fn start(cluster: &Arc<Cluster>, plan: &ArchivePlan, faulty_m
         let (cluster, at) = (cluster.clone(), begin + Duration::from_millis(plan.raise_at_ms.min(faulty_ms)));
         tokio::spawn(async move {
             sleep_until(at).await;
-            while !cluster.raise_level().await {
+            while !cluster.raise_level(SPOKEN).await {
                 sleep(RAISE_PAUSE).await;
             }
             cluster.trace().event(format_args!("the level is raised"));
