@@ -68,7 +68,10 @@ impl Trace {
     /// Sets every wall clock forward by so many seconds. No timer notices it, so a night costs nothing.
     pub fn skip(&self, seconds: i64) {
         self.skipped_us.fetch_add(seconds * 1_000_000, Ordering::Relaxed);
-        self.event(format_args!("{seconds} s are skipped"));
+        // A trace is recognised by its first line.
+        if self.events() > 0 {
+            self.event(format_args!("{seconds} s are skipped"));
+        }
     }
 
     /// Adds an event.
