@@ -260,6 +260,8 @@ def takeover(cluster: Any, dir: Path) -> None:
     assert "tercet settle final 1 --journal lost --currency CNY --reference R1 --expect DIR" in said, said
     assert "session 2 before closing it" in said and "settle prepare 1" not in said and "12.50 USD" in said, said
     j.tercet("settle", "final", 1, "--reference", "R1", "--expect", "rtgs1")
+    assert "a recovery is open" in j.tercet("append", "--file", "-", stdin=lines, code=6)[1]
+    j.tercet("session", "close", 2, *anyway("open-recovery"))
     assert "1 import_again" in j.tercet("append", "--file", "-", stdin=lines, code=6)[1]
     sent = j.instructed("rtgs2")
     pay_in = j.dir / "rtgs2/lost-2-CNY-pay-in.pacs009.xml"
