@@ -14,7 +14,7 @@ from collections import Counter
 from contextlib import ExitStack, suppress
 
 from kit import CITY, Refused, cases
-from kit.checkpoints import checkpoint
+from kit.backups import ACCEPT_LOSS
 from kit.protocol import ACCOUNT, HOLD, NO_FLOOR, PAYMENT, POST, REVERSAL, VOID
 from kit.recovery import JOURNALS, Operator, append, entry
 from kit.runbooks import assert_shown
@@ -81,7 +81,8 @@ def strike(operator, clients, kind, destroyed):
     cluster, backup, dice = operator.cluster, operator.backup, clients.dice
     node = backup.node = cluster["a1"]
     clients.trade(node)
-    (checkpoint if kind == "damage" else lambda backup: backup("run", "--once"))(backup)
+    # An earlier damage may have left a hole.
+    backup("run", "--once", *["--checkpoint", "always"] * (kind == "damage"), *ACCEPT_LOSS)
     if kind == "takeover":
         operator.cut_off_remote()
     elif operator.status()["histories"] and dice.random() < 0.5:
@@ -90,7 +91,7 @@ def strike(operator, clients, kind, destroyed):
     kept = len(clients.told)
     posted = clients.trade(node)
     if kind == "takeover" and dice.random() < 0.5:
-        backup("run", "--once")
+        backup("run", "--once", *ACCEPT_LOSS)
         kept = len(clients.told)
     clients.trade(node)
     clients.targets = []

@@ -125,9 +125,9 @@ def trial(dir):
         file.write_text(written)
         heads = []
         for _ in range(2):
-            said = remote.says("append", "--file", str(file), "--receipts", str(receipts))
+            said = remote.refuses("append", "--file", str(file), "--receipts", str(receipts))
             heads.append(history())
-        assert heads[0] == heads[1] and " 0 appended" in said, said
+        assert heads[0] == heads[1] and " 0 appended" in said and "left out: 1 conflict" in said, said
         for journal, of_journal in promised.items():
             assert of_journal.keys() <= heads[0][journal].keys(), "a receipt's entry is still missing"
         replaced = {(one["journal"], one["key"]): one for one in map(json.loads, receipts.read_text().splitlines())}

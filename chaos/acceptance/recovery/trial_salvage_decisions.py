@@ -82,7 +82,7 @@ def doubts(clerk, send):
 
     # The list that gives clients their receipts books nothing, not even what was left out.
     clerk.salvage(code=0)
-    clerk.ask("append", "--file", "list.ndjson", "--rebook", "--receipts", "receipts.ndjson")
+    clerk.ask("append", "--file", "list.ndjson", "--rebook", "--receipts", "receipts.ndjson", code=6)
     assert clerk.paid(*journals) == expected
 
 
@@ -157,7 +157,7 @@ def gap(clerk, send):
         for unit in disk.glob("archive/*/0-*"):
             unit.unlink()
     assert {name: line["now"] for name, line in clerk.salvage().items()} == {"plain:booked": "conflict", "plain:refused": "conflict"}
-    clerk.ask("append", "--file", "list.ndjson", "--rebook")
+    clerk.ask("append", "--file", "list.ndjson", "--rebook", code=6)
     clerk.salvage("--book", "--rebook")
     assert clerk.paid("plain") == {"plain": 0}
     clerk.salvage("--book", "--accept", "plain:booked")

@@ -87,7 +87,7 @@ def restore(switch):
     post = switch.salvage()[f"{JOURNAL}:post"]
     assert post["now"] == "conflict" and "has timed out" in post["why"], post
     for fresh in ("fresh-2", "fresh-3"):
-        switch.ask("append", "--file", "list.ndjson")
+        switch.ask("append", "--file", "list.ndjson", code=6)
         assert switch.paid(JOURNAL) == {JOURNAL: ACKNOWLEDGED - 100}
         switch.assert_suspended({"open"}, fresh)
     switch.salvage("--book", "--final")

@@ -12,7 +12,9 @@ from kit.recorded import Recorded
 @pytest.mark.covers("level raise", "journal check", "journal decide")
 def trial(dir):
     with Recorded(dir, "bc9efbb/open_work") as cluster:
-        leader = cluster.serve()
+        for node in cluster:
+            node.start(*["--key-file", str(dir / "node.key")] * (node.name == "b1"))
+        leader = cluster.leader()
 
         def tercet(*words, code=0, **how):
             return run_tercet(*words, "--endpoint", cluster.endpoints, code=code, **how)

@@ -46,7 +46,7 @@ struct Line {
     /// The step is left out when the index is removed.
     #[serde(default)]
     needs_index: bool,
-    /// The step is an import, which waits for the conversion, or it needs what an import has booked.
+    /// The step is only for converted journals, as an import is, or it needs what such a step has booked.
     #[serde(default)]
     needs_conversion: bool,
     #[serde(flatten)]
@@ -160,7 +160,12 @@ fn repeat(fixture: &Path, pass: Pass) {
             Step::Lose {} | Step::Kill { .. } | Step::Pause { .. } if noted.is_converted => break,
             Step::Run(run) if !conversion::is_work(&run.line) => continue,
             Step::Metrics { .. } | Step::Bytes { .. } | Step::Remove { .. } => continue,
-            Step::Same { written, .. } if written.starts_with("pack") => continue,
+            // No pack is made, and a new batch of files has the time of its last entry, which is the conversion.
+            Step::Same { recorded, .. }
+                if recorded.starts_with("pack") || recorded.starts_with("expected") =>
+            {
+                continue;
+            }
             _ => {}
         }
         let is_due = conversion::last_line_before(fixture)

@@ -62,7 +62,7 @@ fn a_newer_format_is_named_with_its_file() {
         ("NODE", "starts", "more = 1\nstarts", "NODE has further fields"),
         ("EPOCH", "format = 1", "format = 2", "EPOCH has format 2"),
         ("TOPOLOGY", "format = 1", "format = 2", "TOPOLOGY has format 2"),
-        ("TOPOLOGY", "level = 6", "level = 99", "level 99"),
+        ("TOPOLOGY", "level = 5", "level = 99", "level 99"),
     ] {
         replace_in(&dir.join(file), today, newer);
         assert_all_refuse(&fixture, &dir, &["newer format", "newer version", named]);
