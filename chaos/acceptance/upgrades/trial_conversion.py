@@ -34,10 +34,10 @@ def trial(dir):
         asked = unconverted(EXIT_REFUSED)
         assert sorted(asked) == ["covered", "live", "plain"]
         assert [one["question"] for one in asked["plain"]["questions"]] == ["rules", "floors", "class"]
-        floorless = {one["account"]: (one["role"], one["balance"]) for one in asked["plain"]["accounts_without_floor"]}
+        floorless = {one["account"]: (one["role"], one["balance"]) for one in asked["plain"]["accounts_without_floor"] if one["currency"] == "CNY"}
         assert (floorless["cash"], floorless["wallet"]) == (("undeclared", "-500"), ("undeclared", "600"))
         refused = wait_for("the nodes are registered", lambda: (done := tercet("level", "raise", code=EXIT_REFUSED)).stdout and done)
-        assert all(words in refused.stdout for words in ("session caps", "restart of c1", "-5.00  cannot pay")), refused.stdout
+        assert all(words in refused.stdout for words in ("declared accounts", "restart of c1", "-5.00  cannot pay")), refused.stdout
 
         # The first command of each question is the safest answer, but for single accounts.
         for name in ("covered", "live"):
@@ -49,7 +49,7 @@ def trial(dir):
         tercet("level", "raise", code=EXIT_REFUSED)
         assert leader.levels().level == 5
         assert "recorded --floors zero --class city" in decide("plain", "--accept-rules", "--floors", "zero", "--class", "city").stdout
-        assert "cash" not in {one["account"] for one in unconverted(0)["plain"]["accounts_without_floor"]}
+        assert ("cash", "CNY") not in {(one["account"], one["currency"]) for one in unconverted(0)["plain"]["accounts_without_floor"]}
         assert "level raise" in tercet("journal", "check", "plain", code=EXIT_REFUSED).stderr
 
         for _ in range(2):

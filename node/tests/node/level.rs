@@ -1,7 +1,7 @@
 //! A new cluster is formed at the level that its nodes speak. One that exists is raised only on request.
 
 use futures::future::join_all;
-use tercet_clearing::conversion::{Choice, decide, pending};
+use tercet_cli::conversion::{Choice, decide, pending};
 use tercet_node::level::{OLDEST, SPOKEN};
 use tercet_node::server::{Server, StartOptions};
 use tercet_proto::refusal::Cause;
