@@ -17,6 +17,7 @@ PRINTED_BY = {
     "node/clearing/src/overrides.rs": ["day cut", "day seal", "session close", "settle prepare"],
     "node/cli/src/common/anyway.rs": ["day cut", "day seal", "session close", "settle prepare"],
     "node/cli/src/common/approvals.rs": ["takeover", "access apply"],
+    "node/cli/src/common/doubted.rs": ["backup verify", "restore plan"],
     "node/cli/src/common/drills": ["drill run", "restore drill"],
     "node/cli/src/common/frozen.rs": ["statement", "find"],
     "node/cli/src/common/offload_args.rs": ["serve"],
@@ -44,9 +45,11 @@ PRINTED_BY = {
 ASSEMBLES = {
     # `append` words a doubt itself.
     "node/clearing/src/failure.rs": ["day cut"],
-    "node/clearing/src/import/init.rs": ["journal create"],
-    "node/cli/src/common/advice.rs": ["takeover", "settle prepare", "recovery write-off", "policy set"],
+    "node/clearing/src/import/missing.rs": ["journal create", "journal amend", "account declare"],
+    "node/clearing/src/notice.rs": ["import", "deliver", "backup run", "restore plan"],
+    "node/cli/src/common/advice.rs": ["takeover", "settle prepare", "recovery write-off", "policy set", "journal create"],
     "node/cli/src/common/exit.rs": ["salvage"],
+    "node/cli/src/common/questions.rs": ["journal decide", "account declare"],
     "node/cli/src/journals/journal/check.rs": ["journal create"],
     "node/cli/src/recovery/failback.rs": ["member promote"],
     "node/cli/src/recovery/guide": ["recovery", "takeover", "rejoin", "salvage", "restore", "serve", "deliver", "settle"],

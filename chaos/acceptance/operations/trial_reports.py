@@ -40,7 +40,7 @@ def reports(dir):
         key = ("--key-command", "printf %064d 1")
         tercet(cluster, "backup", "run", "--once", "--to", dir / "backup", *key)
         drill = ("restore", "drill", "--from", dir / "backup", *key, "--json", "--rto", "1h")
-        untested = json.loads(tercet(cluster, *drill, "--rpo", "1h", "--out", "restore").stdout)["not_tested"]
+        untested = json.loads(tercet(cluster, *drill, "--rpo", "1h", "--out", "restore", code=6).stdout)["not_tested"]
         assert "the whole history is only" in untested["rpo"] and not untested["rto"], untested
         assert "not_tested" not in json.loads(tercet(cluster, *drill, "--rpo", "0s", code=5).stdout)
         an_edited_page_is_detected(cluster, dir / "restore")

@@ -92,7 +92,7 @@ def clearing_day(home):
     inbox[-1].with_suffix(".csv.done").touch()
     home("journal", "create", "cnaps", "--currency", "CNY", "--business-date", DAY, writes=False)
     home("account", "declare", "HOUSE", *journal, "--role", "settlement", "--participant", "TERCET", writes=False)
-    for bank in sorted({bank for file in inbox[:-1] for bank in re.findall(r"BICFI>(\w{8})\w*<", file.read_text())}):
+    for bank in sorted({bank for file in inbox[:-1] for bank in re.findall(r"BICFI>(\w{8})\w*<", file.read_text("latin-1"))}):
         home("account", "declare", bank, *journal, "--role", "position", "--participant", bank, "--currency", "CNY", "--unlimited", writes=False)
     home("import", *inbox, *journal, "--any-sender", "--answers", "out/answers")
     home("session", "close", "1", *journal, writes=False)

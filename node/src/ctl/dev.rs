@@ -48,7 +48,7 @@ For real money, see docs/clearing/production.md.";
 /// Explains the table of losses.
 const UNBOUNDED: &str = "\
 An RPO of 0 means that no acknowledged entry is lost. Journals have class geo, which waits for the remote site.
-\"unbounded\" means that the latest entries can be lost: that is the risk of a journal that is made with --class city.";
+\"unbounded\" means that the latest entries can be lost: that is the risk of a journal of class city.";
 
 /// Arguments of `tercet dev`.
 #[derive(Debug, Args)]
