@@ -45,7 +45,7 @@ def in_the_city(j):
         (j.dir / f"inbox/{name}.xml").write_text(text)
     j.append(pay(C, A, 9000, key="cover"), pay(D, C, 3000, key="before"))
     assert imported(j, "inbox") == ["ACSP", "RJCT AM04", "ACSP", "ACSP"]
-    j.append(pay(B, C, 15000, key="hold", kind="HOLD"))
+    j.append(pay(B, C, 9000, key="hold", kind="HOLD"))
     j.tercet("hold", "post", "hold")
     j.append(pay(C, D, 700, key="last"))
 
@@ -64,9 +64,11 @@ def trial(dir):
         assert set(labels(early).values()) == {"new"} and "T2" not in early, early
         stale = (j.dir / "salvaged.ndjson").read_text()
 
-        # The hold comes before the money that it needs, and the inbox without the payments that came before it.
-        hold = json.dumps({"businessDate": j.date, **pay(B, C, 15000, key="hold", kind="HOLD")})
+        # The hold comes while its payer's cap is lower, and the inbox without the payments that came before it.
+        hold = json.dumps({"businessDate": j.date, **pay(B, C, 9000, key="hold", kind="HOLD")})
+        cap(j, B, 10)
         j.tercet("append", "--file", "-", "--record-refusals", stdin=hold, code=6)
+        cap(j, B, 100)
         assert imported(j, "inbox") == ["RJCT AM04", "ACSP", "ACSP", "PDNG NARR"]
         lines, words = salvage(j, cluster, 6)
         conflicts = dict.fromkeys(["T1", "T2", "hold"], "conflict")

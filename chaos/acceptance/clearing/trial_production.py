@@ -412,7 +412,9 @@ class Program:
         if self.plan.HasField("prepare"):
             books.send(self.plan.prepare)
         self.plan = books.plan(session)
-        return self.plan.stage == PREPARED and not any(risk.blocks for risk in self.plan.risks)
+        # With a reference, the risks of FINAL would block, too.
+        plan = books.client.ask("PlanSettlement", journal=books.name, session=session)
+        return plan.stage == PREPARED and not any(risk.blocks for risk in plan.risks)
 
     def prepare_without_an_answer(self):
         request = self.books.plan().prepare

@@ -24,7 +24,7 @@ def trial(dir):
             assert why in said and run("journal show") == before, said
 
         assert "not converted yet" in run("journal show")
-        refuses("account declare w1 --role customer", "tercet journal check plain")
+        refuses("account declare w1 --role customer", "tercet level raise")
         run("account declare cash --role internal --unlimited")
         for _ in range(2):
             assert "CNY from 0.00" in run("account declare fund --role internal")
