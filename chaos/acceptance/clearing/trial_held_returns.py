@@ -130,6 +130,8 @@ def refused_and_made_by_a_program(j):
 def refused_and_corrected(j):
     j.refuse_return("R1")
     j.cut()
+    # B cannot spend what it has got in a session that is not settled.
+    j.unlimited("CNY")
     for _ in range(2):
         j.imports(j.back("m", "R1", 80), leaves=20)
 

@@ -115,6 +115,13 @@ pub struct Order {
     pub table: Options,
 }
 
+impl Order {
+    /// Whether a row's other columns are delivered to its bank.
+    const fn keeps_columns(&self) -> bool {
+        matches!(self.payload, Some(Payload::Full | Payload::Hash))
+    }
+}
+
 /// The files of an order, as they were listed.
 pub struct Import<'a> {
     order: &'a Order,

@@ -5,11 +5,11 @@
 
 use tercet_iso20022::table::Warning;
 use tercet_proto::canonical::sha256;
+use tercet_proto::v1;
 
 use super::Order;
-use super::books::Books;
 use super::files::InputFile;
-use super::input::Part;
+use crate::context::Journals;
 use crate::failure::Failure;
 use crate::overrides::{Doubt, Finding, Waiver, waiver};
 use crate::text::{counted, hex};
@@ -59,19 +59,25 @@ pub(super) fn obstacle(open: &[&Finding]) -> String {
 }
 
 /// Appends the waivers of a part, if each doubt is overridden or waived already. Otherwise it returns why the part is held back.
-pub(super) async fn waive(books: &Books<'_>, part: &Part<'_>) -> Result<Option<String>, Failure> {
-    let (order, mut open) = (&part.rules.order, Vec::new());
-    for finding in part.doubts.iter().filter(|it| !is_overridden(order, part.file, it.doubt)) {
-        if waiver(books.client, &books.settings, finding).await? != Waiver::Booked {
+pub(super) async fn waive(
+    client: &dyn Journals,
+    journal: &v1::Journal,
+    order: &Order,
+    file: &InputFile,
+    doubts: &[Finding],
+) -> Result<Option<String>, Failure> {
+    let mut open = Vec::new();
+    for finding in doubts.iter().filter(|it| !is_overridden(order, file, it.doubt)) {
+        if waiver(client, journal, finding).await? != Waiver::Booked {
             open.push(finding);
         }
     }
     if !open.is_empty() {
         return Ok(Some(obstacle(&open)));
     }
-    order.overrides.record(books.client, &books.settings, &part.doubts).await.map_err(|error| {
+    order.overrides.record(client, journal, doubts).await.map_err(|error| {
         Failure::from(error)
-            .while_doing(format!("the waiver for {}, which needs a clearing operator", part.file.shown()))
+            .while_doing(format!("the waiver for {}, which needs a clearing operator", file.shown()))
     })?;
     Ok(None)
 }

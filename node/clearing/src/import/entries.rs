@@ -19,8 +19,7 @@ use super::input::{Instruction, Part};
 use super::keys::{Key, Mark, is_given};
 use super::paid::{Division, Paid};
 use super::payload::{self, asked_date};
-use super::repetitions::{self, Fingerprints};
-use super::slots::Remark;
+use super::repetitions::{self, Fingerprints, Likeness};
 use crate::participants::{Banks, bank_name};
 
 /// A request ends with the entry whose payload reaches this sum.
@@ -117,7 +116,7 @@ pub(super) struct Draft<'a> {
     /// Those by which a payment that looks like it holds it back.
     pub(super) prints: Fingerprints,
     /// The entry that may be the same transaction.
-    pub(super) similar: Option<Remark>,
+    pub(super) similar: Option<Likeness>,
     /// The entries whose references it may use again.
     pub(super) repeats: Vec<u64>,
     /// Empty for a payment.
@@ -240,7 +239,7 @@ impl<'a> Draft<'a> {
             bar,
             marks,
             further: shares.collect(),
-            similar: division.similar.map(Remark::Similar),
+            similar: division.similar.map(Likeness::Similar),
             division,
             ..draft
         })

@@ -20,7 +20,7 @@ use super::history::History;
 use super::input::Instruction;
 use super::keys::Key;
 use super::legacy::Legacy;
-use super::repetitions::{self, Shared};
+use super::repetitions::{self, Likeness, Shared};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot, drafts};
 use super::twins::{Finding, Kinship, by_holder, judge};
 use super::{claims, held, rejections, versions};
@@ -131,7 +131,7 @@ impl<'b> Guard<'b> {
                     draft.set_attempt(attempt);
                     let newest =
                         |wanted| kin.iter().filter(|(it, _)| *it == wanted).map(|(_, seq)| *seq).max();
-                    draft.similar = newest(Kinship::Similar).map(Remark::Similar).or(draft.similar);
+                    draft.similar = newest(Kinship::Similar).map(Likeness::Similar).or(draft.similar);
                     self.legacy.earlier_rejection(draft.it, |wanted| newest(wanted).is_some()).await?
                 }
             };
@@ -191,7 +191,7 @@ impl<'b> Guard<'b> {
             if let Some(Draft { it, bar: Some(cause), similar, .. }) = slot.draft() {
                 let cause = self.history.rejections.final_cause(it, *cause);
                 *slot = Slot::Decided(Outcome {
-                    remark: similar.filter(|_| cause == Cause::MayRepeat),
+                    remark: similar.filter(|_| cause == Cause::MayRepeat).map(Remark::Like),
                     ..cause.into()
                 });
             }
@@ -359,7 +359,7 @@ impl<'b> Guard<'b> {
                     draft.prints.iter().zip(booked.get(seq)?).filter_map(|(ours, theirs)| ours.zip(*theirs));
                 pairs.find(|(ours, theirs)| ours.repeats(*theirs)).map(|(ours, _)| ours.shared)
             };
-            draft.similar = seqs.iter().find_map(|seq| Some(Remark::Repeats(*seq, shared(seq)?)));
+            draft.similar = seqs.iter().find_map(|seq| Some(Likeness::Repeats(*seq, shared(seq)?)));
         }
         Ok(())
     }

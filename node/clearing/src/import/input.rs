@@ -21,7 +21,6 @@ use super::columns::Columns;
 use super::complete;
 use super::files::InputFile;
 use super::paid::Division;
-use super::payload::Payload;
 use super::{Order, doubts, route};
 use crate::Notice;
 use crate::overrides::{Doubt, Finding};
@@ -203,8 +202,10 @@ impl Rules {
         let payments = table::read_whole_payments(bytes, &self.order.table, &self.currencies)
             .map_err(|error| Content::Unreadable(error.to_string(), Some(form)))?;
         let mut warnings = payments.warnings();
-        let keeps_others = matches!(self.order.payload, Some(Payload::Full | Payload::Hash));
-        if keeps_others && payments.has_stale_others() && !warnings.contains(&Warning::StaleFormulas) {
+        if self.order.keeps_columns()
+            && payments.has_stale_others()
+            && !warnings.contains(&Warning::StaleFormulas)
+        {
             warnings.push(Warning::StaleFormulas);
         }
         let oddity = |warning: &Warning| match warning {

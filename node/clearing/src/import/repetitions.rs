@@ -35,6 +35,15 @@ impl Shared {
     }
 }
 
+/// A booked entry that may be the same transaction as a draft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Likeness {
+    /// A program's entry with this seq.
+    Similar(u64),
+    /// The imported payment with this seq.
+    Repeats(u64, Shared),
+}
+
 /// A hash of what is shared, and one of what has to differ, or the duplicate rules would have decided. They are never stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint {

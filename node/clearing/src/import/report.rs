@@ -16,6 +16,7 @@ use super::causes::Cause;
 use super::input::{Content, Instruction, Part};
 use super::missing::Needs;
 use super::names::is_placeholder;
+use super::repetitions::Likeness;
 use super::slots::{Outcome, Remark};
 use crate::Notice;
 use crate::failure::{Failure, FailureKind};
@@ -319,7 +320,7 @@ impl<'a> Report<'a> {
             Remark::Uncompared => (Notice::KnownPayment, UNCOMPARED.to_owned()),
             Remark::Announcement => (Notice::BookedWrongly, format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it")),
             Remark::OtherBanks => (Notice::BookedWrongly, format!("{key} is booked between other banks than {} and {}; `tercet reverse --key {key}` undoes it", printable(it.debited_agent), printable(it.credited_agent))),
-            Remark::Similar(_) | Remark::Repeats(..) => return None,
+            Remark::Like(_) => return None,
         }));
         let mut remarks = Vec::from_iter(remark);
         for bank in [it.debited_agent, it.credited_agent] {
@@ -413,8 +414,10 @@ fn advice_on_doubt(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
     let doubt = outcome.verdict.cause?.doubt()?;
     let named = format!("{}#{}@{}", it.part.file.shown(), it.position, it.digest()).replace('\'', r"'\''");
     let likeness = match outcome.remark {
-        Some(Remark::Similar(seq)) => format!("seq {seq} of a program may be the same transaction: "),
-        Some(Remark::Repeats(seq, shared)) => {
+        Some(Remark::Like(Likeness::Similar(seq))) => {
+            format!("seq {seq} of a program may be the same transaction: ")
+        }
+        Some(Remark::Like(Likeness::Repeats(seq, shared))) => {
             format!("it may repeat seq {seq}, which has {}: ", shared.words())
         }
         _ => String::new(),

@@ -80,7 +80,9 @@ impl Run<'_, '_> {
             let is_due = |part: &Part<'_>| part.is_unread() || is_return(part) == (pass == Pass::Returns);
             for mut part in parts.into_iter().filter(is_due) {
                 if !part.doubts.is_empty() {
-                    match Box::pin(doubts::waive(self.books, &part)).await? {
+                    let Books { client, settings, .. } = self.books;
+                    match Box::pin(doubts::waive(*client, settings, &rules.order, file, &part.doubts)).await?
+                    {
                         Some(why) => part.content = Content::HeldBack(why),
                         None => part.doubts.iter().for_each(|doubt| {
                             self.report.listener.notify_of(

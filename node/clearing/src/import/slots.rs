@@ -5,7 +5,7 @@ use tercet_proto::v1;
 use super::causes::Cause;
 use super::details::Details;
 use super::entries::Draft;
-use super::repetitions::Shared;
+use super::repetitions::Likeness;
 use super::verdict::Verdict;
 
 /// The most entries of one request. Its payloads end with the one that reaches `PAYLOAD_BYTES`. Then the entries, their
@@ -33,10 +33,8 @@ pub(super) enum Remark {
     Announcement,
     /// Its elements name other banks than those of its entry.
     OtherBanks,
-    /// A program's entry with this seq may be the same transaction.
-    Similar(u64),
-    /// It looks like the imported payment with this seq.
-    Repeats(u64, Shared),
+    /// It waits, because it may repeat that entry.
+    Like(Likeness),
     /// It cannot be told whether it has the same customers.
     Uncompared,
 }
