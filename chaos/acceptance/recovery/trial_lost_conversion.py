@@ -1,4 +1,4 @@
-"""A takeover loses decisions, the raise with its conversions, and journals of both levels. Salvage brings them all back.
+"""A takeover loses decisions, conversions, and journals of both levels. Salvage brings them all back.
 
 The cluster is formed at level 5, so its first journals have class city and an account without a floor to decide about.
 """
@@ -35,7 +35,6 @@ def trial(dir):
     with ExitStack() as stack:
         house = House(dir, stack)
         house.cluster.serve("--form-level", 5)
-        house.cluster.registered()
         node, old = house.cluster["a1"], ["kept", "again", "lost"]
         for journal in old[:2]:
             house.open(journal)
@@ -54,18 +53,13 @@ def trial(dir):
         append(node, "new", payment("pay", 7))
         house.lose_the_city()
 
-        # What follows a conversion waits for the raise, and the raise needs the lost decisions.
+        # The fenced nodes have told the level, so each journal is converted as soon as it is decided.
         house.ask("level", "raise", code=3)
         house.decide("again", "zero")
         house.salvage("--book")
-        assert house.paid(*old) == {"kept": 21, "again": 21, "lost": 20}
-        assert "tercet level raise --to 6" in house.undecided().values()
-        house.ask("level", "raise")
         assert {journal: house.may_pay(journal) for journal in old} == {"kept": True, "again": False, "lost": True}
-
-        house.salvage("--book")
-        assert house.paid(*old, "new") == {"kept": 321, "again": 21, "lost": 320, "new": 7}
-        assert house.undecided() == {"again:tercet-rules": "", "again:after": ""}
+        assert house.paid(*old, "new") == {"kept": 321, "again": 1, "lost": 320, "new": 7}
+        assert house.undecided() == dict.fromkeys(["again:before", "again:tercet-rules", "again:after"], "")
         house.ask("account", "limit", "X", "--journal", "again", "--currency", "CNY", "--unlimited")
         house.salvage("--book", "--leave", "again:tercet-rules", "--reason", "X is unlimited again", code=0)
         assert house.paid("again") == {"again": 321} and house.status()["finished"]

@@ -115,7 +115,7 @@ async fn raise(args: RaiseArgs) -> Result<(), Failure> {
             None if began.elapsed() < START_PATIENCE => tokio::time::sleep(START_PAUSE).await,
             Some(obstacle) if obstacle.exit == Exit::Refused => {
                 list(&pending, topology.level)?;
-                return Err(Failure { message: format!("the level is not raised: {obstacle}"), ..refused });
+                return Err(Failure { message: format!("nothing was changed: {obstacle}"), ..refused });
             }
             _ => return Err(refused),
         }

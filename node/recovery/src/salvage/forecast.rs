@@ -12,8 +12,6 @@ use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
 
-use super::outcome::all_rules;
-
 /// The range in which a balance can end, depending on what becomes of its holds.
 #[derive(Debug, Clone, Copy, Default)]
 struct Range {
@@ -181,7 +179,8 @@ impl Forecast {
                 });
                 beyond.filter(|_| !self.ignores_limits).map_or(Ok(()), Err)?;
             }
-            self.ignores_limits |= entry.kind() == Kind::Cutoff || all_rules(entry).is_some();
+            self.ignores_limits |= entry.kind() == Kind::Cutoff
+                || matches!(&entry.body, Some(Body::Amendment(it)) if it.all_rules);
             self.holds
                 .extend((entry.kind() == Kind::Hold).then(|| (entry.key.clone(), entry.postings.clone())));
         }
