@@ -93,7 +93,7 @@ class Steps:
         """The lines to c1 carry its heartbeats, but need minutes for these entries."""
         self.cluster.shape_lines(rate=30_000)
         node, text = self.cluster["a1"], lambda: base64.b64encode(os.urandom(16_000)).decode()
-        node.says("journal", "create", "bulk", "--currency", "CNY", "--business-date", DAY, "--class", "city")
+        node.says("journal", "create", "bulk", "--currency", "CNY", "--business-date", DAY, "--class", "city", "--no-sessions")
         for batch in range(20):
             append(node.client, "bulk", [{"key": f"bulk-{batch}-{n}", "kind": "NOTE", "payload": text()} for n in range(8)])
 

@@ -21,9 +21,10 @@ GAP_MAX = 2.0
 CALENDAR = f"""journals = ["j"]
 time_zone = "UTC"
 valid_from = {DAY}
-valid_through = 2099-12-31
+valid_through = 2039-12-31
 sessions = ["09:00"]
 cut_off = "16:30"
+holidays = []
 """
 
 
