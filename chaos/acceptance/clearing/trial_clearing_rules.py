@@ -108,6 +108,10 @@ def cover(bank=A, session=1):
     return f"settle cover {session} --currency CNY --defaulter {bank} --paid 0 --share shares.csv --out rtgs"
 
 
+def anyway(doubt):
+    return f" --anyway={doubt} --reason meant"
+
+
 def repay(amount, reference):
     return f"settle repay 1 --currency CNY --defaulter {A} --amount {amount} --reference {reference} --out rtgs"
 
@@ -146,8 +150,8 @@ def an_old_forgery_stops_the_operator(house):
         house.run("settle check", who=WRITER, code=EXIT_REFUSED)
         done = house.start(repay("50.00", "R1"))
         assert done.returncode != 0 and WRITER in done.stderr and not house.instructed("repay"), done
+        house.run(repay("50.00", "R1") + f" --reject-record {seq}" + anyway("unusual-step"))
         house.run("reverse --key settle-1-CNY-step-2-part-1")
-        house.run(repay("50.00", "R1") + f" --reject-record {seq}")
         house.run(repay("50.00", "R2"))
         assert house.instructed("repay") == {B: 50_00, C: 50_00}
 
@@ -187,7 +191,8 @@ def steps_at_once_act_like_one_after_the_other(house):
     for session, debtor in enumerate((A, D), start=1):
         house.pay(f"owes-{session}", debtor, B, 100_00)
         house.prepare(session)
-    *covers, final = house.together(cover(A, 1) + " --from fund", cover(D, 2) + " --from fund", "settle final 2 --reference RTGS-2 --out notices")
+    settle = "settle final 2 --reference RTGS-2 --out notices" + anyway("earlier-unsettled")
+    *covers, final = house.together(cover(A, 1) + " --from fund", cover(D, 2) + " --from fund", settle)
     assert (covers[0].returncode, final.returncode) == (0, 0) and covers[1].returncode in (0, EXIT_REFUSED), (covers, final)
     assert house.balances().get("fund", 0) == (50_00 if covers[1].returncode else 0)
     keys = [stored.entry.key for stored in house.clients[OPERATOR].read(house.name)]
@@ -201,7 +206,7 @@ def nobody_gets_back_what_they_did_not_give(house):
     house.pay("owes", A, D, 100_00)
     house.pay("is-owed", B, A, 100_00, "USD")
     house.prepare()
-    assert "100.00 USD" in house.run(cover())
+    assert "100.00 USD" in house.run(cover() + anyway("payee-in-default"))
     house.run(cover(B))
     house.run("settle final 1 --reference RTGS-1 --out notices")
     house.run(repay("100.00", "R1"))
@@ -214,7 +219,7 @@ def a_mistyped_repayment_is_corrected(house):
     house.run(f"account close {D}")
     house.save("shares.csv", f"participant,share\n{B},1\n{C},1\n{D},1\n")
     house.prepare()
-    assert f'"{D}" takes no share' in house.run(cover())
+    assert f'"{D}" takes no share' in house.run(cover() + anyway("unusual-step"))
     house.run(repay("90.00", "R1"))
     house.run(repay("9.00", "R1") + " --correct")
     assert house.balances()[f"claim:{A}"] == -91_00
@@ -261,7 +266,7 @@ def a_debt_keeps_one_figure_after_reversals_and_write_offs(house):
     house.append(OPERATOR, {"key": "write-off", "kind": "ADJUSTMENT", "postings": postings(f"share:{B}", f"claim:{A}", 40_00)})
     assert "written off" in house.run(repay("91.00", "R2"), code=EXIT_REFUSED)
     house.run("reverse --key settle-1-CNY-step-2-part-1")
-    assert "reversed as well" in house.run(repay("1.00", "R2") + " --anyway=unusual-step --reason meant", code=EXIT_REFUSED)
+    assert "reversed as well" in house.run(repay("1.00", "R2") + anyway("unusual-step"), code=EXIT_REFUSED)
 
 
 def a_cover_is_booked_and_a_repeated_line_is_not(house):

@@ -268,7 +268,7 @@ def mistyped_cover(node: Any, dir: Path) -> None:
     central.refuse(j.dir / "rtgs/mistyped-1-CNY-cover-1-cancel.csv")
     j.refused("--correct", *cover, "0.09")
     j.refused("on other terms", *cover, "0.95", "--correct")
-    assert [j.rows(*cover, "0.09", "--correct")[0]["replayed"] for _ in range(2)] == [False, True]
+    assert [j.rows(*cover, "0.09", "--correct", *anyway("unusual-step", "payee-in-default"))[0]["replayed"] for _ in range(2)] == [False, True]
     assert j.balances()["claim:A"] == -91
     j.refused("still owes 0.91", "settle", "prepare", 2, "--out", "later")
     j.tercet("settle", "final", 1, "--reference", "R", "--expect", "rtgs", "--out", "notices")
