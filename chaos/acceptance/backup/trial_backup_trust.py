@@ -42,6 +42,7 @@ def a_clock_that_is_ahead(cluster, backup):
     drill = ["restore", "drill", "--from", backup.url, "--key-file", backup.key, "--out"]
     report = tercet(*drill, cluster.dir / "live", *endpoint(backup.node))
     assert report["missing"] == 25 and 0 < report["rpo_ms"] < 600_000, report
+    assert tercet(*drill, cluster.dir / "young", "--rpo", "10h", *endpoint(backup.node), code=6)["not_tested"]["rpo"]
     assert "not measured" in str(tercet(*drill, cluster.dir / "alone")["checks"])
 
 

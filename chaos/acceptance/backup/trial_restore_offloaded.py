@@ -63,6 +63,11 @@ def assert_duplicate(cluster, first):
     assert again.replayed and (again.seq, again.chain_hash) == (first.seq, first.chain_hash), again
 
 
+def make_plan(cluster, file, *more, code=0):
+    source = ["--from", cluster.backup.url, "--key-file", cluster.backup.key]
+    return tercet("restore", "plan", *source, "--topology", cluster["a1"].topology, "--out", file, *more, code=code)
+
+
 @pytest.mark.patient
 def trial(dir):
     tercet("keys", "new", dir / "backup.key")
@@ -74,6 +79,8 @@ def trial(dir):
         two_days(journal, dir)
         (sealed,) = journal.json("day", "seal", DAYS[0], *UNSETTLED)
         original.offload()
+        restored = Bank(dir, "restored")
+        original_id = make_plan(restored, dir / "early.json")["backup"]["cluster_id"]
         # These are in no unit, only in the backup's tail.
         journal.append(payment("reserved", 2, BANKS[1], BANKS[0], 23, kind="HOLD"))
         original.append("newest")
@@ -82,9 +89,11 @@ def trial(dir):
         original.backup("run", "--once")
     shutil.rmtree(original.dir)
 
-    with Bank(dir, "restored") as restored:
+    with restored:
         key, plan = ["--key-file", restored.backup.key], dir / "plan.json"
-        tercet("restore", "plan", "--from", restored.backup.url, *key, "--topology", restored["a1"].topology, "--out", plan)
+        outdated = ["restore", "run", dir / "early.json", "--node", "a1", "--data-dir", dir / "early", *key]
+        assert "--anyway=plan-outdated" in tercet(*outdated, code=3) and not (dir / "early").exists()
+        make_plan(restored, plan)
         for node in restored:
             tercet("restore", "run", plan, "--node", node.name, "--data-dir", node.dir, *key, "--node-key-file", restored.node_key)
         assert restored["a1"].start().wait_exit() == 78, "a restored node starts without its key"
@@ -99,6 +108,7 @@ def trial(dir):
         restored.offload()
         assert restored.books() == before
         assert_duplicate(restored, oldest)
+        assert "--anyway=other-history" in make_plan(restored, plan, "--cluster", original_id, code=3)
         new = restored.append("new")
         assert (new.seq, new.replayed) == (SETUP_SEQS + 3, False), new
     assert_hidden(restored.dir)
