@@ -144,8 +144,9 @@ class Operator:
         return {row["account"]: int(row["balance"]) for row in rows if int(row["balance"])}
 
 
-def payment(key, amount=100, kind=PAYMENT, uetr=0, **more):
-    return entry(key, kind, "X", "Y", amount, references={"uetr": str(uuid.UUID(int=uetr, version=4))} if uetr else None, **more)
+def payment(key, amount=100, kind=PAYMENT, uetr=0, tx_id="", **more):
+    references = {"uetr": str(uuid.UUID(int=uetr, version=4))} if uetr else {"transaction_id": tx_id} if tx_id else None
+    return entry(key, kind, "X", "Y", amount, references=references, **more)
 
 
 def limit(key, floor, **more):

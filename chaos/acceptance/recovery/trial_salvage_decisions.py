@@ -15,13 +15,15 @@ from kit.protocol import HOLD, PAYMENT, POST, REVERSAL, VOID
 from kit.recovery import WITHOUT_REMOTE_SITE, Clerk, append, entry, limit, payment
 from kit.settlement import Journal, named, pay
 
+DURING_RECOVERY = ["--anyway=open-recovery", "--reason", "it cannot wait"]
+
 
 def doubts(clerk, send):
     holds = ["voided", "posted", "repaid", "expired"]
     journals = [*holds, "duplicate", "order", "shifted", "half", "capped", "returned", "dated"]
     for journal in journals:
         eventually(partial(clerk.cluster["a1"].client.create_journal, journal, accounts=["X", "Y"]))
-    held = {journal: send(journal, payment("hold", kind=HOLD, uetr=1, expires_on="2026-01-05"))[0] for journal in holds}
+    held = {journal: send(journal, payment("hold", kind=HOLD, tx_id="T1", expires_on="2026-01-05"))[0] for journal in holds}
     (paid,) = send("returned", payment("pay"))
     for journal in ("order", "capped"):
         send(journal, limit("cap", -100))
@@ -29,7 +31,7 @@ def doubts(clerk, send):
     for journal in holds:
         send(journal, payment("post", 60, POST, target=held[journal]))
     for journal in ("duplicate", "capped", "dated"):
-        send(journal, payment("pay", uetr=1))
+        send(journal, payment("pay", tx_id="T1"))
     send("returned", entry("back", REVERSAL, "Y", "X", 70, paid))
     send("order", limit("raise", -1000))
     send("order", limit("lower", -10))
@@ -42,15 +44,15 @@ def doubts(clerk, send):
 
     send("voided", entry("void", VOID, target=held["voided"]))
     send("posted", payment("other", 30, POST, target=held["posted"]))
-    send("repaid", payment("other", 60, uetr=1))
-    send("duplicate", payment("other", uetr=1))
+    send("repaid", payment("other", 60, tx_id="T1"))
+    send("duplicate", payment("other", tx_id="T1"))
     send("capped", payment("other", 1))
     send("returned", entry("other", REVERSAL, "Y", "X", 50, paid))
     send("order", limit("lower", -10))
     send("shifted", payment("one", uetr=2))
     send("half", payment("leg-1", 1))
     for journal in ("expired", "dated"):
-        clerk.ask("day", "cut", "--closing", "2026-01-05", "--next", "2026-01-06", "--journal", journal)
+        clerk.ask("day", "cut", "--closing", "2026-01-05", "--next", "2026-01-06", "--journal", journal, *DURING_RECOVERY)
     before, listed = clerk.paid(*journals), clerk.salvage()
     assert {listed[name]["now"] for name in ("voided:post", "posted:post", "expired:post", "capped:pay", "returned:back")} == {"conflict"}
     assert "60 minor" in listed["posted:post"]["why"] and "30 minor" in listed["posted:post"]["why"]
@@ -93,7 +95,7 @@ def sessions(clerk, _):
         (moved.dir / f"{name}.xml").write_text(message(name, transfer("T1", A, B, 5)))
     moved.append(pay(A, B, 1000))
     clerk.cut_off_remote()
-    moved.tercet("import", "M1.xml")
+    moved.tercet("import", "M1.xml", "--any-sender")
     for journal in (joined, capped):
         journal.append(pay(A, B, 500, key="pay"))
     for journal in journals:
@@ -101,8 +103,8 @@ def sessions(clerk, _):
         journal.tercet("settle", "prepare", 1, "--out", "sent", *WITHOUT_REMOTE_SITE)
     clerk.lose_the_city()
     joined.append(pay(A, B, 77))
-    moved.close(1)
-    moved.tercet("import", "M2.xml")
+    moved.tercet("session", "close", 1, *DURING_RECOVERY)
+    moved.tercet("import", "M2.xml", "--any-sender")
     capped.tercet("account", "limit", A, "--currency", "CNY", "--floor=-1.00")
 
     clerk.salvage("--book")
