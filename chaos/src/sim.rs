@@ -86,11 +86,15 @@ use crate::workload::Workload;
 
 /// How long a client waits for an answer.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(2);
+/// How long the clearing client does. A leader in the remote site needs a round trip for each read by which it assesses a PREPARED.
+const CLEARING_PATIENCE: Duration = Duration::from_secs(10);
+/// All that has ended must be settled and sealed this soon after everything is healed. Each waiver costs another assessment.
+const CLEARED: Duration = Duration::from_secs(300);
 /// A healed core must acknowledge a write within this.
 const LIVENESS: Duration = Duration::from_secs(15);
 /// Rot must be repaired this soon after everything is healed; latent rot is found within two rounds of the scrubber.
 const MENDED: Duration = Duration::from_secs(60);
-/// All replicas must be equal, and all that has ended be settled and sealed, this soon after everything is healed.
+/// All replicas must be equal this soon after everything is healed.
 const SETTLE: Duration = Duration::from_secs(60);
 
 /// The result of a run.
@@ -274,7 +278,8 @@ impl Clients {
                 (0..clients).map(|client| cluster.ledger(client + group, CLIENT_PATIENCE)).collect();
             let workload = Workload::start(&workload_plan(plan), journal, ledgers, recorder, seed);
             let auditor = cluster.ledger(0, CLIENT_PATIENCE);
-            let clearing = Clearing::start(cluster.ledger(0, CLIENT_PATIENCE), journal, recorder, plan, seed);
+            let clearing =
+                Clearing::start(cluster.ledger(0, CLEARING_PATIENCE), journal, recorder, plan, seed);
             let reader = SafeReader::start(cluster.ledger(0, CLIENT_PATIENCE), journal, recorder, seed);
             Self {
                 workload,
@@ -360,7 +365,7 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> R
     let mut cleared = Ok(());
     for Clients { workload, auditor, clearing, reader } in clients {
         workload.stop(CLIENT_PATIENCE * 2).await;
-        cleared = cleared.and(clearing.finish(SETTLE).await);
+        cleared = cleared.and(clearing.finish(CLEARED).await);
         auditors.push((auditor, reader));
     }
     if let Some(why) = cluster.stopped() {
