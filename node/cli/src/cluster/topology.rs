@@ -8,11 +8,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tercet_clearing::Notice;
 use tercet_proto::topology::{GeoRegime, Loss, LossKind, TEMPLATES, Topology};
 
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::{Column, print, table};
+use crate::common::output::{Column, notify, print, table};
 use tercet_ledger::placement::{Class, ClassOutlook, Outlook, outlook};
 use tercet_replica::replica::exposure::ranked;
 
@@ -97,17 +98,16 @@ pub(crate) async fn topology(command: TopologyCommand) -> Result<(), Failure> {
             if args.json {
                 return print(&to_json(&topology).to_string());
             }
-            let warnings: String =
-                warnings(&topology).iter().map(|warning| format!("\nwarning: {warning}")).collect();
-            print(&format!("{topology}\n\n{}{warnings}", outlook_table(&topology, |_| true)))
+            for warning in topology.warnings() {
+                notify(Notice::Unreachable, &warning);
+            }
+            let costs: String =
+                topology.lone_voter_costs().iter().map(|cost| format!("\n\n{cost}")).collect();
+            print(&format!("{topology}\n\n{}{costs}", outlook_table(&topology, |_| true)))
         }
         TopologyCommand::Template(args) => print(&template(&args)?),
         TopologyCommand::Apply(args) => apply(args).await,
     }
-}
-
-fn warnings(topology: &Topology) -> Vec<String> {
-    [topology.warnings(), topology.lone_voter_costs()].concat()
 }
 
 async fn apply(args: ApplyArgs) -> Result<(), Failure> {
@@ -212,7 +212,8 @@ fn to_json(topology: &Topology) -> Value {
         "geo": class_json(&none.geo),
         "geo_regime": topology.durability.geo_regime.as_str(),
         "losses": losses,
-        "warnings": warnings(topology),
+        "warnings": topology.warnings(),
+        "costs": topology.lone_voter_costs(),
         "timing": {
             "heartbeat_ms": timing.heartbeat_ms,
             "election_min_ms": timing.election_min_ms,
