@@ -29,7 +29,7 @@ def warnings(node):
 
 def history(node):
     """The chain hashes that a node reads by itself, or None."""
-    return unless_refused(lambda: [one.chain_hash for one in node.client.read("j", consistency=LOCAL)], never=["INTERNAL"])
+    return unless_refused(lambda: [one.chain_hash for one in node.client.read_appended("j", consistency=LOCAL)], never=["INTERNAL"])
 
 
 def refusal(call, cause):

@@ -22,15 +22,15 @@ def health(cluster, *arguments):
 
 
 def becomes(cluster, code, *arguments, geo=None):
-    """Waits for an exit code, and for a state of class geo."""
+    """Waits for a verdict, and for a state of class geo."""
     seen = []
 
     def has_come():
         seen[:] = [health(cluster, *arguments)]
-        return seen[0]["exit_code"] == code and geo in (None, seen[0]["classes"]["geo"]["state"])
+        return list(CODES).index(seen[0]["verdict"]) == code and geo in (None, seen[0]["classes"]["geo"]["state"])
 
     try:
-        wait_for(f"health {arguments} exits with {code}", has_come)
+        wait_for(f"health {arguments} says {list(CODES)[code]}", has_come)
     except AssertionError:
         print(seen)
         raise

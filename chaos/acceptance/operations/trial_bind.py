@@ -26,7 +26,7 @@ def trial(dir: Path) -> None:
             text = text.replace(f"127.0.0.1:{port}", f"0.0.0.0:{port}")
         a1.topology.write_text(text)
         check = [str(TERCET), "topology", "check", str(a1.topology)]
-        assert "warning: nodes[0].client" in subprocess.run(check, capture_output=True, text=True, check=True).stdout
+        assert "warning: nodes[0].client" in subprocess.run(check, capture_output=True, text=True, check=True).stderr
         assert len(json.loads(subprocess.run([*check, "--json"], capture_output=True, check=True).stdout)["warnings"]) == 2
 
         for port in (b1.peer, b1.client_port):

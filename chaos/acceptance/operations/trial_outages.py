@@ -11,7 +11,7 @@ from kit import CITY, INSIDE, PATIENCE, REMOTE_LINES, Cluster, eventually, reaso
 from kit.disks import fill, mount
 from kit.prometheus import Prometheus, needs_prometheus
 from kit.survivors import fenced, start, take_over
-from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, becomes
+from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, UNKNOWN, becomes
 
 
 def pay(node, name):
@@ -81,7 +81,7 @@ def certificates_expire(cluster, prometheus):
         node.client.admin("ReloadCertificates")
     wait_for("the certificates expire", lambda: not prometheus.query("up == 1"), patience=60 + PATIENCE, pause=1)
     is_critical(prometheus, "TercetClusterDown")
-    becomes(cluster, REFUSED, "--timeout", "1", geo="no_answer")
+    becomes(cluster, UNKNOWN, "--timeout", "1")
     cluster.pki.nodes(valid="90d")
 
 

@@ -160,7 +160,7 @@ def one_command(dir):
         (dir / "calendar.toml").write_text(CALENDAR)
         node.says("calendar", "run", str(dir / "calendar.toml"), "--until", f"{DAY} 10:00")
         anyway = ("--anyway=no-remote-site", "--reason", "the line is down")
-        house.refused("no-remote-site", "settle", "prepare", 1, "--timeout", "5")
+        assert "no-remote-site" in house.tercet("settle", "prepare", 1, code=3)[1]
         house.tercet("settle", "prepare", 1, *anyway)
         house.tercet("settle", "final", 1, "--reference", "RTGS-1")
         node.says("calendar", "run", str(dir / "calendar.toml"), "--until", f"{DAY} 17:00")
