@@ -141,6 +141,7 @@ def a_value_date_passes(node: Any, dir: Path) -> None:
     j.refused("settle reissue", "settle", "prepare", 1, "--out", "again", "--value-date", "2026-01-08")
     (first,), (second,) = (j.rows(*reissue("pay-in,pay-out", 8, out)) for out in ("again", "copy"))
     assert (first["replayed"], second["replayed"], j.head()) == (False, True, first["seq"]) and j.files("again") == j.files("copy")
+    j.refused("not written again", "settle", "prepare", 1, "--out", "replaced")
     old, new = transfers("rtgs"), transfers("again")
     assert j.instructed("again") == j.instructed("rtgs") and old.keys() == new.keys()
     assert all(new[uetr][0] != old[uetr][0] and new[uetr][1] == "2026-01-08" for uetr in old), new

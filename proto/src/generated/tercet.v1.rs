@@ -553,9 +553,9 @@ pub struct Amendment {
     /// be among the lost entries. This lets those that are booked so far time out now.
     #[prost(bool, tag = "6")]
     pub release_inherited_holds: bool,
-    /// Makes it a production journal, for good: docs/clearing/production.md. It includes session_caps, unique_references and
-    /// settle_by_account, and is read back with them. The journal needs declared accounts, sessions, and a floor in every currency for each
-    /// POSITION account that is not closed. Set no other field.
+    /// The rules of 0.5.0's production journals, which every new journal has. It includes session_caps, unique_references and settle_by_account,
+    /// and is read back with them. An older journal needs declared accounts, sessions, and a floor in every currency for each POSITION account
+    /// that is not closed. Set no other field.
     #[prost(bool, tag = "7")]
     pub production: bool,
     /// Lets later holds state their own time-out, for good. `tercet verify` before 0.5.0 cannot check the journal then. Set no other field.
@@ -837,7 +837,7 @@ pub struct Journal {
     /// POSTs of one hold, and of repetitions within a request. 0: there is none.
     #[prost(uint64, tag = "20")]
     pub payment_rules_from: u64,
-    /// Whether it is a production journal, and the seq of the amendment that has made it one.
+    /// Whether it has at least the rules of 0.5.0's production journals, and the seq of the amendment that has turned them on.
     #[prost(bool, tag = "21")]
     pub production: bool,
     #[prost(uint64, tag = "22")]
@@ -1660,7 +1660,7 @@ pub struct AppendResponse {
     /// The request's net_limits, if the node has obeyed it.
     #[prost(bool, tag = "2")]
     pub net_limits: bool,
-    /// For people: what a production journal would have refused, such as a condition that names no account.
+    /// For people: what a journal with every rule would have refused, such as a condition that names no account.
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -2152,7 +2152,7 @@ pub struct SettlementRisk {
     pub currency: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
     pub amount: ::prost::alloc::string::String,
-    /// In a production journal, for a risk that blocks: the name of its doubt, and the key of the NOTE that would waive it. A risk that is
+    /// For a risk that blocks, if the journal has `production`: the name of its doubt, and the key of the NOTE that would waive it. A risk that is
     /// waived does not block.
     #[prost(string, tag = "8")]
     pub doubt: ::prost::alloc::string::String,
@@ -4479,7 +4479,7 @@ pub struct GroupStatus {
     /// How many have class GEO.
     #[prost(uint64, tag = "141")]
     pub geo_journals: u64,
-    /// An operator has let class GEO do without the remote site, although the topology does not, and has not revoked that.
+    /// The policy in force was set while the remote site was away, and is not revoked.
     #[prost(bool, tag = "142")]
     pub has_emergency_policy: bool,
 }
@@ -5235,7 +5235,7 @@ pub struct SetPolicyRequest {
     pub group: u32,
     #[prost(message, optional, tag = "2")]
     pub policy: ::core::option::Option<GeoPolicy>,
-    /// A site that is gone for good, and cannot be told: the policy is in force at once.
+    /// A site that is away, and cannot be told: the policy is in force at once.
     #[prost(string, tag = "3")]
     pub site_lost: ::prost::alloc::string::String,
 }

@@ -53,6 +53,8 @@ pub(super) struct Books<'a> {
     pub(super) internal: BTreeMap<String, v1::Account>,
     /// The TRANSIT accounts, from which deposits come, each with whether only clearing operators may post to it.
     pub(super) transit: BTreeMap<String, bool>,
+    /// By currency: what wallets have paid to other accounts than wallets and their pools, such as fees. No bank has paid that in.
+    pub(super) from_wallets: BTreeMap<String, i128>,
     /// The last entry that a restore has kept. None: the journal was never restored.
     pub(super) restored_seq: Option<u64>,
     /// To which participant each name belongs.
@@ -157,6 +159,14 @@ impl<'a> Books<'a> {
         };
         let transit =
             accounts.iter().filter(is_transit).map(|it| (name_of(it).to_owned(), is_reserved(it))).collect();
+        let mut from_wallets = BTreeMap::<String, i128>::new();
+        let is_of_wallets = |account: &&v1::Account| {
+            account.rule.as_ref().is_some_and(|it| it.role() == Role::Customer)
+                || reservations.reserved(&journal, account) == Reserved::Pool
+        };
+        for balance in accounts.iter().filter(is_of_wallets).flat_map(|account| &account.balances) {
+            *from_wallets.entry(balance.currency.clone()).or_default() -= minor_units(&balance.balance)?;
+        }
         for account in accounts {
             match account.rule.as_ref().map(v1::AccountRule::role) {
                 Some(Role::Position) => drop(banks.insert(name_of(&account).to_owned(), account)),
@@ -179,6 +189,7 @@ impl<'a> Books<'a> {
             houses,
             internal,
             transit,
+            from_wallets,
             restored_seq,
             names,
             decisions: order.decisions.clone(),
@@ -478,6 +489,7 @@ impl Books<'static> {
             houses: Vec::new(),
             internal: BTreeMap::new(),
             transit: BTreeMap::new(),
+            from_wallets: BTreeMap::new(),
             restored_seq: None,
             names: Banks::default(),
             decisions: Decisions::default(),

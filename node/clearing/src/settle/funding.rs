@@ -81,13 +81,19 @@ pub(super) fn unfunded_payers<'a>(
     // An overdrawn account may have filled any other, except one that banks fill with fees.
     let is_any_overdrawn =
         books.internal.iter().any(|(name, account)| !is_own(name) && is_overdrawn(account));
+    let balance =
+        |account| balance_of(account, currency).and_then(|it| it.balance.parse::<i128>().ok()).unwrap_or(0);
+    let collects_fees = |name: &str| books.internal.contains_key(&fee_marking(name));
+    let fees: i128 =
+        books.internal.iter().filter(|(name, _)| collects_fees(name)).map(|(_, it)| balance(it)).sum();
+    // The wallets' money is with their own bank. Once it has left the fee accounts, any account may have passed it on.
+    let has_left_fees = books.from_wallets.get(currency).is_some_and(|paid| *paid > fees.max(0));
     let held = |name: &str| {
         let account = books
             .internal
             .get(name)
             .filter(|it| !is_overdrawn(it) && stated_floor(it, currency).unwrap_or(0) >= 0)?;
-        let left = balance_of(account, currency).and_then(|it| it.balance.parse::<i128>().ok()).unwrap_or(0);
-        (!is_any_overdrawn || books.internal.contains_key(&fee_marking(name))).then_some(left)
+        (!has_left_fees && (!is_any_overdrawn || collects_fees(name))).then(|| balance(account))
     };
     let mut payers: Vec<(&str, i128)> = nets
         .iter()

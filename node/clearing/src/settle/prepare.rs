@@ -66,6 +66,13 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
             record = Record::planned(terms_of(&books, &currency, order, &earlier).await?);
         }
         ensure_agreed(&books, (&currency, &record), order, &earlier)?;
+        if let Some((number, ..)) = record.reissues().last().filter(|_| order.instructions().is_some()) {
+            let why = format!(
+                "reissue {number} has replaced instructions of session {} in {currency}, so they are not written again; repeat `tercet settle reissue` for its files",
+                order.session
+            );
+            return Err(refused(Reason::SettlementMismatch, why));
+        }
         files(&books, &currency, &record, order.instructions())?.iter().try_for_each(File::check)?;
         let mut found = assess(&books, (&sessions, &exposure), (&currency, &record, &nets)).await?;
         // The session may have been prepared without files, before the bank defaulted.
@@ -99,13 +106,6 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
                  send the instructions again",
                 order.session
             ));
-        }
-        if let Some((number, ..)) = record.reissues().last() {
-            let why = format!(
-                "reissue {number} has replaced instructions of session {} in {currency}: do not send those again",
-                order.session
-            );
-            books.host.notify(Notice::DoneBefore, &why);
         }
         let write = |file: File| if order.dry_run { Ok(file.path) } else { file.write() };
         let written = files(&books, &currency, &record, order.instructions())

@@ -345,6 +345,10 @@ fn only_deposits_and_accounts_that_hold_the_money_fund_a_payout() {
     assert_eq!(unfunded_payers(&books, "CNY", &paid, 0).len(), 2);
     books.internal.extend([named(account("tercet-fees:fund", "", 0))]);
     assert_eq!(unfunded_payers(&books, "CNY", &paid, 0).len(), 1);
+    for (from_wallets, payers) in [(250, 1), (251, 2)] {
+        books.from_wallets.insert("CNY".into(), from_wallets);
+        assert_eq!(unfunded_payers(&books, "CNY", &paid, 0).len(), payers, "{from_wallets}");
+    }
 }
 
 #[test]

@@ -244,9 +244,11 @@ impl Accounts {
         }
         if rule.status != Status::Unspecified {
             account.status = rule.status;
-            if account.role == Role::Customer && !is_by_writer {
-                account.operators_status = rule.status;
-            }
+        }
+        // An account without a role may be frozen already when it becomes a wallet.
+        let sets_status = rule.status != Status::Unspecified || rule.role != Role::Unspecified;
+        if sets_status && account.role == Role::Customer && !is_by_writer {
+            account.operators_status = account.status;
         }
         for limit in rule.limits() {
             account.set_limit(if self.has_all_rules() { account.merged(limit) } else { limit });

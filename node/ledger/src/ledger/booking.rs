@@ -203,7 +203,7 @@ impl Journal {
             return Err(Refused::new(Reason::AccountsFull));
         }
         let (lines, date) = (&effects.lines, self.days.date());
-        if self.is_wallet_unfunded(lines) {
+        if self.is_wallet_unfunded(lines, target.as_ref().ok().and_then(Option::as_ref)) {
             return Err(Refused::new(Reason::Unbalanced));
         }
         if effects.netted.is_some() && entry.kind() == Kind::Payment {

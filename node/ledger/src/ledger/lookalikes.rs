@@ -16,12 +16,13 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::text::spelling::{OddCharacter, is_plain, plain_form};
+use tercet_proto::v1::entry::Kind;
 
 use super::accounts::Account;
 use super::journal::Journal;
 use super::names::{Name, NameKind, names_in};
 use super::{Ledger, LedgerError, PreparedCommand};
-use crate::records::{self, is_own_account, is_own_key};
+use crate::records::{is_own_account, is_own_key};
 
 /// So many further entries with the same fault are named in a refusal.
 const OTHERS_SHOWN: usize = 8;
@@ -86,8 +87,8 @@ impl NamesInFlight {
             let mut commands = self.proposals.values().flat_map(|one| &one.unread);
             let may_be_created =
                 commands.any(|other| other.journal() == Some(name) && other.entry_count() == 0);
-            // The amendment of a new production journal has to share a proposal with its creation.
-            let is_first = command.entries().all(|entry| entry.key() == records::PRODUCTION);
+            // The amendment of a new journal has to share a proposal with its creation.
+            let is_first = command.entries().all(|entry| entry.kind() == Kind::Amendment);
             return if may_be_created && !is_first { Screened::Wait } else { Screened::Pass };
         };
         let is_concerned = self.concerns(command);

@@ -1,6 +1,6 @@
 //! What a writer may do to a journal's accounts without being a clearing operator.
 //!
-//! Invariants: a writer cannot create money; its ACCOUNT entries are judged when they are applied, so none overtakes an operator's freeze.
+//! Invariants: whatever a writer puts into a wallet, another wallet or bank has paid; its ACCOUNT entries are judged when they are applied, so none overtakes an operator's freeze.
 
 use tercet_proto::canonical::{AccountRuleView, BodyView, EntryView};
 use tercet_proto::reason::Reason;

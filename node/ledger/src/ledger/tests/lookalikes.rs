@@ -9,6 +9,7 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::{AccountRule, Entry, Link};
 
 use super::support::{Replica, payment, request, settings};
+use crate::conversion;
 use crate::ledger::{Command, NamesInFlight, Outcome, PreparedCommand, Screened};
 
 fn command(entries: &[Entry]) -> Arc<PreparedCommand> {
@@ -153,6 +154,17 @@ fn closing_an_odd_account_frees_its_plain_name_for_a_declaration_only() {
     assert_eq!(refusal(&replica, &[declare("right", "A", "P")]), None);
     book(&mut replica, &[declare("right", "A", "P")]);
     assert_eq!(refusal(&replica, &[payment("k", "A", 1)]), None);
+}
+
+#[test]
+fn only_its_first_amendment_does_not_wait_for_a_journal_that_is_being_created() {
+    let (replica, mut in_flight) = (Replica::new(), NamesInFlight::default());
+    in_flight.add(1, &Arc::new(PreparedCommand::new(&Command::CreateJournal(settings("j"))).unwrap()));
+    let body = Some(Body::Amendment(Box::new(conversion::amendment(&[]))));
+    let key = conversion::amendment_key(1);
+    let first = Entry { kind: Kind::Amendment.into(), body, postings: Vec::new(), ..payment(&key, "B", 1) };
+    assert!(matches!(in_flight.screen(&replica.ledger, &command(&[first])), Screened::Pass));
+    assert!(matches!(in_flight.screen(&replica.ledger, &command(&[payment("k", "B", 1)])), Screened::Wait));
 }
 
 #[test]

@@ -1,10 +1,14 @@
 //! Customers' wallets, and what a writer may do with them.
 
+use tercet_proto::canonical::{EntryHasher, JournalRules};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::{Role, Status};
+use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
-use tercet_proto::v1::{Entry, Posting};
+use tercet_proto::v1::{Entry, Link, Posting};
 
+use super::clearing_rules::send;
 use super::conversion::{convert, declare};
 use super::production::{BEYOND_FLOOR, BOOKED, House, RULES, floor, pay, play, production, status};
 
@@ -56,6 +60,40 @@ fn a_payment_between_a_wallet_and_a_bank_is_funded_or_refused() {
             (pay("w1", "w2", 40, "CZK"), BOOKED),
             (pay("w1", "w2", 1, "EUR"), BEYOND_FLOOR),
         ]);
+    });
+}
+
+#[test]
+fn a_part_of_a_wallets_payment_is_funded_too() {
+    play(RULES, |house| {
+        open(house);
+        let paid =
+            Entry { key: "paid".into(), ..moving(&[("w1", -9), ("court", 9), ("B", -9), ("SENDER", 9)]) };
+        house.expect([(floor("w1", "CZK", Some(-9)), BOOKED), (paid.clone(), BOOKED)]);
+        let content_hash = EntryHasher::of(&paid).unwrap().content_hash().to_vec().into();
+        let link = Link { relation: Relation::Returns.into(), key: paid.key.clone(), content_hash };
+        for (amounts, expected) in
+            [([("court", -5), ("B", 5)], UNFUNDED), ([("court", -5), ("w1", 5)], BOOKED)]
+        {
+            let back =
+                Entry { kind: Kind::Reversal.into(), link: Some(Box::new(link.clone())), ..moving(&amounts) };
+            let request = house.request(back);
+            assert_eq!(send(&mut house.replica, &request, Some(&paid)), expected, "{amounts:?}");
+        }
+    });
+}
+
+#[test]
+fn a_freeze_stays_when_its_account_becomes_a_wallet() {
+    play(JournalRules::default(), |house| {
+        let steps = [
+            pay("B", "w", 5, "CZK"),
+            convert(&[]),
+            status("w", Status::Frozen),
+            declare("w", Role::Customer, ""),
+        ];
+        house.expect(steps.map(|entry| (entry, BOOKED)));
+        assert_eq!(house.append_as_writer(status("w", Status::Open)), DENIED);
     });
 }
 

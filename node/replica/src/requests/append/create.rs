@@ -225,7 +225,21 @@ async fn create_here(
             other => return not_done(other),
         }
     }
+    if count > 0 && is_cut_short(group, request) {
+        let why = "the journal has not got its rules yet: send the request again";
+        return Local::Refused(Refusal::new(Reason::Recovering, "", why));
+    }
     show_matching(group, request).await.map_or_else(Local::Refused, Local::Done)
+}
+
+/// Whether the journal is the one that the request would create, and lacks even its first amendment.
+fn is_cut_short(group: &Group, request: &v1::CreateJournalRequest) -> bool {
+    let is_bare = |journal: &Journal| {
+        journal.head().seq == 0
+            && journal.settings().rules.declared_accounts
+            && JournalSettings::from_request(request).is_ok_and(|asked| asked == *journal.settings())
+    };
+    !request.salvaged && group.state().ledger().journal(&request.name).is_some_and(is_bare)
 }
 
 /// What is left to propose. `create` is None if the journal exists. Its amendment may have been refused then, for want of a budget.
@@ -239,13 +253,8 @@ fn commands_for(
         let amendment = first_amendment(replica, request)?.map(|it| it.only_with_creation()).transpose()?;
         Vec::from_iter([create].into_iter().chain(amendment.map(Arc::new)))
     } else {
-        let is_bare = |journal: &Journal| {
-            journal.head().seq == 0
-                && JournalSettings::from_request(request).is_ok_and(|asked| asked == *journal.settings())
-                && journal.settings().rules.declared_accounts
-        };
-        let is_cut_short = group.state().ledger().journal(&request.name).is_some_and(is_bare);
-        let amendment = is_cut_short.then(|| first_amendment(replica, request).ok()).flatten().flatten();
+        let amendment =
+            is_cut_short(group, request).then(|| first_amendment(replica, request).ok()).flatten().flatten();
         Vec::from_iter(amendment.map(Arc::new))
     };
     commands.first().map_or(Ok(()), |first| group.ensure_appendable(first))?;

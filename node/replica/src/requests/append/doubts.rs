@@ -1,4 +1,4 @@
-//! The leader's check of irreversible steps in a production journal. Applying cannot make it: it has no clock, and knows no other group.
+//! The leader's check of irreversible steps. Applying cannot make it: it has no clock, and knows no other group.
 //!
 //! Invariants: a doubt refuses the whole request before it is proposed, so it uses up no key; a repetition is never doubted; the check
 //! sees every amendment and waiver that was acknowledged before the request.
@@ -45,7 +45,7 @@ fn prepared_by(entry: &v1::Entry) -> Option<&v1::Settlement> {
     }
 }
 
-/// Passes every request that neither ends nor prepares anything, and every request to another kind of journal.
+/// Passes every request that neither ends nor prepares anything, and every request to an older journal, in which no waiver counts.
 pub(super) async fn check(
     replica: &Replica,
     group: &Arc<Group>,
