@@ -2137,7 +2137,7 @@ pub mod settlement_plan {
 pub struct SettlementRisk {
     #[prost(enumeration = "settlement_risk::Kind", tag = "1")]
     pub kind: i32,
-    /// Whether `tercet settle prepare` would stop for it without --anyway. Otherwise it only warns.
+    /// Whether `tercet settle` would stop for it without an override: `prepare`, or `final` if the request has a reference.
     #[prost(bool, tag = "2")]
     pub blocks: bool,
     /// For people.
@@ -2184,9 +2184,9 @@ pub mod settlement_risk {
         /// A payee has to pay in for another session or currency.
         PayeeOwes = 4,
         PayeeFrozen = 5,
-        /// The pay-outs exceed the pay-ins.
+        /// No pay-in or deposit funds a pay-out.
         Unfunded = 6,
-        /// The value date is past, or has not come.
+        /// The value date is past, has not come, or differs from the session's date; or instructions were issued again.
         ValueDate = 7,
         /// The journal was restored, so the former cluster may have sent instructions or booked a cover.
         Restored = 8,
