@@ -9,8 +9,8 @@ import zipfile
 
 import openpyxl
 import pytest
-from kit import DAY, NEXT_DAY, TERCET, Cluster, run_tercet
-from kit.delivery import UETRS, A, B, C, Inbox
+from kit import DAY, NEXT_DAY, TERCET, run_tercet
+from kit.delivery import UETRS, A, B, C, Inbox, run_stories
 from kit.importing import mark
 from kit.iso_messages import agent, document, wrap
 from kit.receiving_banks import Banks
@@ -230,6 +230,4 @@ STORIES = (
 
 @pytest.mark.covers("import", "reconcile")
 def trial(dir):
-    with Cluster(dir / "cluster") as cluster:
-        for story in STORIES:
-            story(cluster["a1"], dir)
+    run_stories(dir, STORIES)

@@ -4,8 +4,8 @@ import json
 import sys
 
 import pytest
-from kit import DAY, TERCET, Cluster, finished
-from kit.delivery import BANKS, A, B, C, House, Inbox
+from kit import DAY, TERCET, finished
+from kit.delivery import BANKS, A, B, C, House, Inbox, run_stories
 from kit.held_payments import Switch
 from kit.sealed_days import SCRIPT
 from kit.settlement import anyway
@@ -137,6 +137,4 @@ STORIES = (growing_file, one_id_for_two_payments, second_outbox, second_outbox_a
 
 @pytest.mark.covers("import", "deliver", "reconcile")
 def trial(dir):
-    with Cluster(dir / "cluster") as cluster:
-        for story in STORIES:
-            story(cluster["a1"], dir)
+    run_stories(dir, STORIES)

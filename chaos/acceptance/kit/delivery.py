@@ -3,8 +3,10 @@
 import itertools
 import json
 from collections import Counter
+from collections.abc import Callable, Iterable
+from pathlib import Path
 
-from kit import DAY, TERCET
+from kit import DAY, TERCET, Cluster
 from kit.importing import mark
 from kit.iso_messages import agent, wrap
 from kit.receiving_banks import Banks, text
@@ -123,3 +125,10 @@ class Inbox(Desk):
 
     def paid(self):
         return self.balances().get(B, 0) // 100
+
+
+def run_stories(dir: Path, stories: Iterable[Callable[..., object]]) -> None:
+    """Calls each story with a node and the folder. They share one cluster."""
+    with Cluster(dir / "cluster") as cluster:
+        for story in stories:
+            story(cluster["a1"], dir)
