@@ -10,12 +10,12 @@ use super::cluster::{Cluster, Ended, json_values, retry};
 /// The commands that book something, or that a cluster needs before it can.
 const WORK: &str = "account append balance calendar certs day deliver failback hold import pay rejoin reverse salvage session settle takeover";
 
-/// The line of a transcript after which all members run. None: its first `start`.
+/// The line of a transcript after which its cluster is converted. None: its first `start`. Some start a member later, and one retries all
+/// entries as a writer, who may not repeat a decision.
 pub(super) fn last_line_before(fixture: &Path) -> Option<usize> {
-    ["de93de6/damaged", "de93de6/degraded", "0e1e82f/recovering"]
-        .iter()
-        .any(|it| fixture.ends_with(it))
-        .then_some(7)
+    let lines =
+        [("de93de6/damaged", 7), ("de93de6/degraded", 7), ("0e1e82f/recovering", 7), ("de93de6/tls", 10)];
+    lines.into_iter().find_map(|(name, line)| fixture.ends_with(name).then_some(line))
 }
 
 pub(super) fn is_work(line: &str) -> bool {
