@@ -96,6 +96,23 @@ fn a_journal_without_flags_keeps_its_accounts_and_opens_no_new_one() {
 }
 
 #[test]
+fn an_account_without_a_floor_keeps_its_ceiling() {
+    for (choice, beyond_zero) in [(Choice::ZeroFloors, BEYOND_FLOOR), (Choice::KeepUnlimited, BOOKED)] {
+        play(RULES, |house| {
+            let limits = vec![Limit { currency: "CZK".into(), floor: None, ceiling: Some(10) }];
+            house.expect([
+                (declare("fund", Role::Internal, ""), BOOKED),
+                (account("fund", AccountRule { limits, ..Default::default() }), BOOKED),
+                (convert(&[choice]), BOOKED),
+                (pay("SENDER", "fund", 11, "CZK"), Some(Reason::LimitExceeded)),
+                (pay("SENDER", "fund", 10, "CZK"), BOOKED),
+                (pay("fund", "B", 11, "CZK"), beyond_zero),
+            ]);
+        });
+    }
+}
+
+#[test]
 fn writers_keep_the_accounts_that_they_could_use() {
     for was_production in [false, true] {
         play(RULES, |house| {
