@@ -131,9 +131,15 @@ def withheld(node, dir):
 def takeover(cluster, dir):
     """What was delivered as geo outlasts the city. What was delivered as city stops the delivery, is taken back, and comes again."""
     remote, j = cluster["c1"], House(cluster["a1"], dir, "lost")
-    j.tercet("import", *j.traffic(), "--payload", "full")
+    first = House(cluster["a1"], dir, "first")
+    for house in (first, j):
+        house.tercet("import", *house.traffic(), "--payload", "full")
     j.deliver()
     remote.kill()
+    # An outbox whose very first files are held back is still the banks' outbox.
+    first.tercet("deliver", "--out", "own", "--begin", code=6)
+    assert "another outbox" not in first.tercet("deliver", "--out", "own", "--class", "city")[1]
+    first.check(Banks(first.dir / "own"))
     kept = j.due.copy()
     j.tercet("import", *j.traffic(), "--payload", "full")
     assert "--class city" in j.deliver(code=6) and j.banks.accounts() == kept

@@ -37,6 +37,8 @@ const PLANS: &str = "plans";
 const SHARED: &str = "shared";
 /// Exists if the first run had `--local`.
 const COPY: &str = "local";
+/// Exists if it was confirmed while the journal had no plan.
+const FIRST: &str = "first";
 const WAITING: &str = "waiting";
 const VERSION: u32 = 1;
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -262,6 +264,14 @@ impl Outbox for Folder {
 
     fn is_copy(&self) -> bool {
         self.own.join(COPY).exists()
+    }
+
+    fn is_first(&self) -> bool {
+        self.own.join(FIRST).exists()
+    }
+
+    fn note_first(&self) -> Result<(), Failure> {
+        self.put_flag(FIRST)
     }
 
     fn stage(&mut self, files: &Files, skipped: &LastFiles) -> Result<u32, Failure> {

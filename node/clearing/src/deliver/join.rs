@@ -68,7 +68,9 @@ impl Run<'_> {
         if seq == 0 && plans.facts.restored_seq.is_some() {
             let why = "the journal was restored and records no delivery, but the banks may have files";
             return self.demand_last_files(outbox.progress(), why);
-        } else if is_confirmed(self.order, self.journal, seq, outbox.is_copy()) {
+        } else if seq == 0 && outbox.is_first()
+            || is_confirmed(self.order, self.journal, seq, outbox.is_copy())
+        {
             return Ok(());
         }
         let why = if seq > 0 {
@@ -288,7 +290,12 @@ impl Run<'_> {
             self.outbox()?.note_others()?;
         }
         let decided = self.decide(plans, position).await?;
-        if let Some(latest) = self.latest.as_ref().filter(|_| position == Position::New) {
+        if position == Position::At(0) && self.latest.is_none() {
+            self.outbox()?.note_first()?;
+        }
+        if let Some(latest) = self.latest.as_ref().filter(|_| position == Position::New)
+            && !(self.outbox()?.is_first() && plans.last_offered(before).await? == 0)
+        {
             self.confirm_new_outbox(latest)?;
         }
         if let Some(plan) = decided

@@ -29,6 +29,11 @@ pub(super) trait Outbox: Send + Sync {
     /// Whether it was begun as a copy that no bank collects. Earlier releases have not noted that.
     fn is_copy(&self) -> bool;
 
+    /// Whether an operator has confirmed it as the journal's first outbox. Its first files may have been held back since.
+    fn is_first(&self) -> bool;
+
+    fn note_first(&self) -> Result<(), Failure>;
+
     /// Writes files aside, in place of any that are not committed. Of a bank in `skipped`, it writes only those with higher numbers. Returns
     /// the checksum of all of them.
     fn stage(&mut self, files: &Files, skipped: &LastFiles) -> Result<u32, Failure>;

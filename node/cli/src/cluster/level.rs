@@ -124,6 +124,12 @@ async fn raise(args: RaiseArgs) -> Result<(), Failure> {
         let why = format!("the cluster is at level {level}, and a level is never lowered to {}", args.to);
         return Err(Failure::new(Exit::Refused, why));
     }
+    if args.to == 0 && level < LEVEL.into() {
+        let why = format!(
+            "the cluster stays at level {level}, because no node runs this version: replace the nodes first"
+        );
+        return Err(Failure::new(Exit::Refused, why));
+    }
     let mut unfinished = None;
     if level >= LEVEL.into() {
         let patience = args.endpoint.endpoints_and_options()?.1.deadline;

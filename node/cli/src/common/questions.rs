@@ -138,9 +138,10 @@ impl Setting {
             format!("tercet journal decide --journal={journal} {} --reason TEXT{connection}", flag(*it))
         };
         let mut commands = Vec::new();
-        for (is_declared, verb) in
-            [(true, "tercet account limit ACCOUNT"), (false, "tercet account declare ACCOUNT --role ROLE")]
-        {
+        for (is_declared, verb) in [
+            (true, "tercet account limit ACCOUNT"),
+            (false, "tercet account declare ACCOUNT --role ROLE --participant BANK"),
+        ] {
             let is_listed = survey.floorless.iter().any(|it| (it.role != Role::Unspecified) == is_declared);
             commands.extend((question == Question::Floors && is_listed).then(|| {
                 format!("{verb} --journal={journal} --currency CODE --cap AMOUNT{connection}  # one account; or --floor AMOUNT, or --unlimited")
