@@ -174,8 +174,11 @@ impl Banks {
     /// What each bank answers when it is asked for its last file. It forgets those that have come before their turn.
     pub(super) fn last_files(&mut self) -> BTreeMap<String, u64> {
         self.gateways.values_mut().for_each(|gateway| gateway.early.clear());
+        // The former participant still has an account, so it is asked, too.
+        let former = alias_of(BANKS[BANKS.len() - 1]);
         BANKS
             .into_iter()
+            .chain([former.as_str()])
             .map(|bank| (bank.to_owned(), self.gateways.get(bank).map_or(0, |gateway| gateway.last_file)))
             .collect()
     }
