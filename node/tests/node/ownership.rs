@@ -223,7 +223,9 @@ fn clearing_and_recovery_neither_print_nor_read_the_clock() {
     {
         for (number, line) in code_lines(text) {
             let is_nonce = path.ends_with("/context.rs") && line.contains("rand::");
-            let found = barred.iter().filter(|needle| line.contains(**needle) && !is_nonce);
+            // That test searches the sources for such calls.
+            let is_searched = path.ends_with("/notice/tests.rs") && line.contains("r#\"");
+            let found = barred.iter().filter(|needle| line.contains(**needle) && !is_nonce && !is_searched);
             strays.extend(found.map(|needle| format!("{path}:{number}: {needle}")));
         }
     }

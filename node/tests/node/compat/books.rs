@@ -102,7 +102,10 @@ fn restore(cluster: &mut Cluster, id: &str) -> Result<(), String> {
     const STORE: &str = "--from backup --key-file backup.key";
     cluster.lose();
     let names: Vec<String> = cluster.topology.nodes.iter().map(|node| node.name.clone()).collect();
-    let plan = format!("restore plan {STORE} --cluster {id} --topology topology.toml --out new-plan.json");
+    // A cluster that a restored one has superseded must open, too.
+    let anyway = "--anyway=other-history --reason test";
+    let plan =
+        format!("restore plan {STORE} --cluster {id} --topology topology.toml --out new-plan.json {anyway}");
     let run = |name| format!("restore run new-plan.json --node {name} --data-dir {name} {STORE}");
     for line in std::iter::once(plan).chain(names.iter().map(run)) {
         let ended = cluster.run(&line).map_err(|why| format!("tercet {line}: {why}"))?;

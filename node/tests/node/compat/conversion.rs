@@ -20,6 +20,8 @@ pub(super) fn last_line_before(fixture: &Path) -> Option<usize> {
 
 pub(super) fn is_work(line: &str) -> bool {
     WORK.split(' ').any(|verb| line.split(' ').next() == Some(verb))
+        // It waits until a hold has timed out.
+        || line.starts_with("entry tercet-timeout-")
 }
 
 /// Whether the answer of a command is compared: it has amounts or verdicts, and nothing that a conversion changes but [`is_moved`] fields.
