@@ -1,6 +1,7 @@
 """Clearing's rules bind every caller: five nodes with TLS, the shipped access table, and journals made as the manual advises."""
 
 import json
+import re
 import subprocess
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -208,7 +209,7 @@ def nobody_gets_back_what_they_did_not_give(house):
     house.prepare()
     assert "100.00 USD" in house.run(cover() + anyway("payee-in-default"))
     house.run(cover(B))
-    house.run("settle final 1 --reference RTGS-1 --out notices")
+    house.run("settle final 1 --reference RTGS-1 --out notices" + anyway("debtor-frozen"))
     house.run(repay("100.00", "R1"))
     assert house.instructed("repay") == {C: 100_00}
     assert not [account for account in house.balances() if ":" in account], house.balances()
@@ -276,7 +277,10 @@ def a_cover_is_booked_and_a_repeated_line_is_not(house):
     assert "line 1 has the same UETR" in house.run(f"append --file {house.save('two.ndjson', lines)}", who=WRITER, code=EXIT_REFUSED)
     house.append(WRITER, {"key": "gw-1", **payment})
     covering = pacs008().replace("pacs.008", "pacs.009").replace("FIToFICstmrCdtTrf", "FICdtTrf").replace("trAgt>", "tr>")
-    house.run(f"import --any-sender {house.save('cover.xml', covering)}", who=WRITER)
+    command = f"import --any-sender {house.save('cover.xml', covering)}"
+    asked = re.search(r"--not-repeated '(.+)' books it", house.run(command, who=WRITER, code=EXIT_IN_PART))
+    assert house.balances() == {A: -100_00, C: 100_00}
+    house.run(f"{command} --not-repeated {asked[1]}")
     assert house.balances() == {A: -200_00, B: 100_00, C: 100_00}
 
 

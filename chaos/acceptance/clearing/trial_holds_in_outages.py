@@ -84,7 +84,7 @@ def store(dir):
         assert statement() == whole
         offload_and_lose_stores(bank, [node])
         assert statement() == [("", True, "100"), whole[1]]
-        assert "may lack the references" in node.says("statement", "Y", "--journal", "j")
+        assert "may lack the references" in node.refuses("statement", "Y", "--journal", "j")
 
         # A pipe without a writer hangs like a mount whose server is gone.
         pipes = [bank.object(one.with_suffix(".away"), 0) for one in bank.stores]

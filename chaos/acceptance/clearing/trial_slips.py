@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import DAY, NEXT_DAY
+from kit import DAY, NEXT_DAY, json_lines
 from kit.iso_messages import document
 from kit.restores import Backups, Named
 from kit.settlement import Journal, anyway, named, pay
@@ -19,11 +19,12 @@ VOTERS = [("a1", 1, "a"), ("b1", 3, "b"), ("c1", 5, "c")]
 
 
 def dry(j: Journal, *words: object) -> str:
-    """What a dry run finds implausible. It appends nothing and writes nothing."""
+    """What a dry run finds implausible, or stops for. It appends nothing and writes nothing."""
     before = j.head(), sorted(j.dir.rglob("*"))
-    rows = j.rows(*words, "--dry-run")
-    assert before == (j.head(), sorted(j.dir.rglob("*"))) and all(row["dry_run"] for row in rows), rows
-    return "; ".join(doubt for row in rows for doubt in row["implausible"])
+    printed, said = map(json_lines, j.tercet(*words, "--dry-run", "--json", code=(0, 3)))
+    assert before == (j.head(), sorted(j.dir.rglob("*"))) and all(row["dry_run"] for row in printed), printed
+    refusals = [line["error"]["message"] for line in said if "error" in line]
+    return "; ".join([doubt for row in printed for doubt in row["implausible"]] + refusals)
 
 
 def dates(j: Journal, folder: str) -> set[str]:
@@ -37,11 +38,12 @@ def value_dates(node: Any, dir: Path) -> None:
     assert dry(j, *prepare) == "" and "no currency of ISO 4217" in dry(j, "journal", "amend", "--add-currency", "PTS:2")
     j.append(pay("B", "A", 30))
     j.cut()
+    j.tercet("day", "cut", "--closing", NEXT_DAY, "--next", "2026-01-07")
     assert f"the value date {DAY} is past" in dry(j, *prepare)
     j.refused("before the session's", *prepare, "--value-date", "2025-01-06")
     j.refused("more than 14 days", *prepare, "--value-date", "2026-02-06")
     j.tercet(*prepare, "--value-date", NEXT_DAY)
-    j.refused("never changes", *prepare, "--value-date", "2026-01-07")
+    j.refused("was prepared in CNY with the value date", *prepare, "--value-date", "2026-01-07")
     j.tercet("settle", "prepare", 1, "--out", "again")
     assert dates(j, "rtgs") == {NEXT_DAY} and j.files("again") == j.files("rtgs")
     j.refused("is overdue", "settle", "prepare", 2, "--value-date", "2026-01-07")
@@ -133,10 +135,13 @@ def second_default(node: Any, dir: Path) -> None:
     for amount in ("1.01", "1,000.00"):
         j.refused("owes only 1.00", *repay, "A", "--amount", amount, "--reference", "L1")
     assert "ambiguous" in j.tercet(*repay, "A", "--amount", "1,000", "--reference", "L1", code=2)[1]
-    assert "0.25 CNY of its part goes to those who covered for it" in dry(j, *repay, "A", "--amount", "1.00", "--reference", "L1")
+    early = [*repay, "A", "--amount", "1.00", "--reference", "L1"]
+    assert "--anyway=payee-frozen" in dry(j, *early)
+    assert "0.25 CNY of its part goes to those who covered for it" in dry(j, *early, *anyway("payee-frozen", "unusual-step"))
     for bank, amount, reference in (("B", 25, "L1"), ("A", 100, "L2")):
         central.pay_late(bank, amount)
         j.tercet(*repay, bank, "--amount", f"{amount / 100:.2f}", "--reference", reference)
+        j.tercet("account", "open", bank)
     j.refused("has repaid 1.00", *repay, "A", "--amount", "0.50", "--reference", "l2")
     send()
     assert +central.cash == {"<=D>": 105} and not j.balances(), central.cash
@@ -194,7 +199,7 @@ def restore(original: Named, dir: Path) -> None:
         backups.restore(backups.plan(original, restored, "plan"), *restored.voters)
         restored.run_voters()
         j.node = restored["a1"]
-        j.close(1)
+        j.tercet("session", "close", 1, *anyway("open-recovery"))
         prepare = ["settle", "prepare", 1, "--out"]
         for flags in (["again"], ["again", *anyway("restored")], ["again", "--last-sent", 1]):
             j.refused("restored from a backup", *prepare, *flags)
@@ -218,12 +223,12 @@ def restore(original: Named, dir: Path) -> None:
 
         # Its payment has come again, so what was sent is right.
         j.append(pay("B", "C", 20))
-        j.close(2)
+        j.tercet("session", "close", 2, *anyway("open-recovery"))
         j.refused("restored from a backup", "settle", "prepare", 2, "--out", "nothing")
         assert "send nothing" in j.tercet("settle", "prepare", 2, "--out", "nothing", "--sent", "rtgs2")[0] and not j.files("nothing")
         j.tercet("settle", "final", 2, "--reference", "R2", "--expect", "rtgs2")
         j.append(pay("C", "A", 3))
-        j.close(3)
+        j.tercet("session", "close", 3, *anyway("open-recovery"))
         j.settle(3)
         central.read(j.dir.glob("rtgs*/*"))
         assert dict(central.cash) == {HOUSE: 0, "A": 52, "B": -69, "C": 17} and not j.balances(), central.cash
@@ -239,7 +244,7 @@ def restore(original: Named, dir: Path) -> None:
         assert covered.files("rtgs") == covering
 
         new = Journal(restored["a1"], dir, "younger", named("A", "B"))
-        new.close(1)
+        new.tercet("session", "close", 1, *anyway("open-recovery"))
         new.settle(1)
 
 
