@@ -18,8 +18,8 @@ def declaration(name: str, currencies: Iterable[str] = ("CNY",), date: str = DAY
 
 
 def is_setup(key: str) -> bool:
-    """Whether this is the key of a journal's rules, or of a `declaration`."""
-    return key == "tercet-rules" or key.startswith("declare-")
+    """Whether this is the key of a journal's rules, of an operator's decision, or of a `declaration`."""
+    return key in ("tercet-rules", "tercet-production") or key.startswith(("tercet-waiver-", "declare-"))
 
 
 def postings(payer, payee, amount, currency="CNY"):

@@ -11,7 +11,6 @@ from kit import LOCAL, TERCET, Client, Cluster, Node, Workers, eventually, finis
 from kit.versions import speaks
 
 JOURNAL = "load"
-DECISION = "tercet-waiver-"
 WRITERS = 4
 PAYLOAD = b"x" * 128
 
@@ -166,4 +165,4 @@ class MixedCluster:
             return entries if len(entries) >= at_least else None
 
         entries = wait_for(f"{node.name} shows {at_least} entries", read)
-        return [(Place(entry.seq, entry.chain_hash), entry.entry.key) for entry in entries if not is_setup(entry.entry.key) and not entry.entry.key.startswith(DECISION)]
+        return [(Place(entry.seq, entry.chain_hash), entry.entry.key) for entry in entries if not is_setup(entry.entry.key)]

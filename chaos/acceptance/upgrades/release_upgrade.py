@@ -117,12 +117,12 @@ class Upgrade(MixedCluster):
 
     def raise_level(self) -> None:
         assert "open questions" in cli(TERCET, self.cluster["b2"], "level", "raise", code=EXIT_REFUSED)
-        self.expect_level(speaks(RELEASED))
+        running = [node for node in self.cluster if node.is_running()]
+        assert all(node.levels().level == speaks(RELEASED) for node in running)
         decide_all(self.cluster["b2"])
         said = cli(TERCET, self.cluster["b2"], "level", "raise", "--json")
         cli(TERCET, self.cluster["b2"], "journal", "check", JOURNAL)
         assert json.loads(said)["level"] == speaks(TERCET), said
-        running = [node for node in self.cluster if node.is_running()]
         wait_for("every node knows the level", lambda: all(node.levels().level == speaks(TERCET) for node in running))
         self.writers.wait_for_more(100)
 
