@@ -2132,7 +2132,7 @@ pub mod settlement_plan {
         pub net: ::prost::alloc::string::String,
     }
 }
-/// Something that speaks against the next stage of a settlement. The node refuses no stage for it.
+/// Something that speaks against the next stage of a settlement. The node refuses no FINAL for it, so a program must heed `blocks`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettlementRisk {
     #[prost(enumeration = "settlement_risk::Kind", tag = "1")]
