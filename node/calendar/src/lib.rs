@@ -8,6 +8,7 @@ mod file;
 #[cfg(test)]
 mod tests;
 mod values;
+mod zone;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use tercet_proto::canonical::BusinessDate;
 
 pub use file::{Fault, ReadError};
 pub use values::TimeOfDay;
+pub use zone::{Instant, Zone};
 
 /// From so long before a calendar runs out, it is warned of.
 pub const ENDING_SECONDS: i64 = 14 * 86_400;

@@ -3,4 +3,5 @@
 pub mod message;
 pub mod read;
 pub mod table;
+pub mod text;
 pub mod write;

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use tercet_calendar::{Instant, Zone};
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, sha256};
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
@@ -91,6 +92,7 @@ pub struct Message {
     pub(crate) rows: Rows,
     pub(crate) text: Arc<String>,
     pub(crate) currencies: Vec<CurrencySpec>,
+    pub(crate) zone: Option<Zone>,
     pub(crate) header: Arc<Header>,
     /// The identifiers that have the form of a BIC, but are given as something else.
     pub(crate) members: BTreeSet<String>,
@@ -146,6 +148,33 @@ impl Message {
         let is_other = |currency: &&CurrencySpec| CurrencySpec::of_iso(&currency.code_text()).is_none();
         self.currencies = currencies.iter().filter(is_other).copied().collect();
     }
+
+    /// Sets the zone in which its instants have their dates.
+    pub fn set_zone(&mut self, zone: Option<Zone>) {
+        self.zone = zone;
+    }
+
+    /// The business date of one of its dates or times. None: it is an instant, and there is no zone.
+    #[must_use]
+    pub fn business_date(&self, stated: StatedDate) -> Option<BusinessDate> {
+        stated.instant.map_or(Some(stated.written), |instant| self.zone.as_ref()?.date_at(instant))
+    }
+}
+
+/// An `ISODate` or `ISODateTime`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StatedDate {
+    /// The date that it begins with.
+    pub written: BusinessDate,
+    instant: Option<Instant>,
+}
+
+impl StatedDate {
+    /// None: the text is neither.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        Some(Self { written: judge::date_of(text)?, instant: Instant::parse(text) })
+    }
 }
 
 /// A payment, a return, a status, or an entry of an account. If it has a fault, its texts only show what the file says.
@@ -167,10 +196,14 @@ pub struct Transaction<'a> {
     pub clearing_system_reference: &'a str,
     /// `RtrId` of a return.
     pub return_id: &'a str,
-    /// The date as text, without a time or a zone: the settlement date, or the booking date of an entry.
+    /// The date as it is written, without a time or a zone: the settlement date, or the booking date of an entry.
     pub date_text: &'a str,
     /// The date, if it is one. A payment or return without a fault has it.
     pub date: Option<BusinessDate>,
+    /// The date as it is written. That of an instant may be another than its date in the zone.
+    pub written_date: Option<BusinessDate>,
+    /// Whether it is dated by an instant, and there is no zone. Then `date` is only the written one, and no business date.
+    pub needs_zone: bool,
     /// Whether the message has no settlement date, so that the date is that of `CreDtTm`.
     pub is_date_of_creation: bool,
     /// The currency code.
@@ -282,9 +315,9 @@ pub struct AccountReport {
     /// The account's `Ccy`.
     pub currency: String,
     /// The first date of `FrToDt`.
-    pub from: Option<BusinessDate>,
+    pub from: Option<StatedDate>,
     /// The last date of `FrToDt`.
-    pub to: Option<BusinessDate>,
+    pub to: Option<StatedDate>,
     /// Its balances.
     pub balances: Vec<Balance>,
     /// The indexes of its entries among the transactions of the message.
@@ -301,7 +334,7 @@ pub struct Balance {
     /// Its subtype, such as `INTM` between two pages.
     pub subtype: String,
     /// Its date.
-    pub date: Option<BusinessDate>,
+    pub date: Option<StatedDate>,
     /// The currency code.
     pub currency: String,
     /// The amount as the file has it.

@@ -18,10 +18,11 @@ use std::io::{self, Cursor, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+pub(crate) use decode::declared_encoding;
 pub use error::{Cause, FileError, MAX_ATTRIBUTES, MAX_DEPTH, MAX_FILE_BYTES, MAX_TEXT_BYTES};
 
 use crate::message::{Message, OtherMessage};
-use decode::Extent;
+use crate::text::Encoding;
 
 /// The first part of a file, which [`load`] checks before it reads the rest of a large one.
 const HEAD_BYTES: u64 = 4 << 20;
@@ -89,7 +90,7 @@ fn check_head(head: &[u8]) -> Result<(), FileError> {
     if Form::of(head) != Form::Xml {
         return Ok(());
     }
-    let text = Arc::new(decode::decode(head.to_vec(), Extent::Head)?);
+    let text = Arc::new(decode::normalize(decode::head(head, head.len()).into_owned().into_bytes())?);
     match scan::scan(&text) {
         Err(
             error @ FileError {
@@ -106,16 +107,27 @@ fn check_head(head: &[u8]) -> Result<(), FileError> {
 /// # Errors
 /// See [`Cause`].
 pub fn read_xml(bytes: Vec<u8>) -> Result<Vec<Message>, FileError> {
-    let Contents { messages, found, .. } = contents(bytes)?;
-    if messages.is_empty() { Err(Cause::NoMessage(found).into()) } else { Ok(messages) }
+    read_xml_in(bytes, None)
 }
 
-/// Like [`read_xml`], with the file's other documents. A report among those will do instead of a message.
+/// Like [`read_xml`], with the encoding of a file that states none.
 ///
 /// # Errors
 /// See [`Cause`].
-pub fn read_contents(bytes: Vec<u8>) -> Result<(Vec<Message>, Vec<OtherMessage>), FileError> {
-    let Contents { messages, others, found } = contents(bytes)?;
+pub fn read_xml_in(bytes: Vec<u8>, encoding: Option<Encoding>) -> Result<Vec<Message>, FileError> {
+    let Contents { messages, found, .. } = contents(bytes, encoding)?;
+    if messages.is_empty() { Err(Cause::NoMessage(found).into()) } else { Ok(messages) }
+}
+
+/// Like [`read_xml_in`], with the file's other documents. A report among those will do instead of a message.
+///
+/// # Errors
+/// See [`Cause`].
+pub fn read_contents(
+    bytes: Vec<u8>,
+    encoding: Option<Encoding>,
+) -> Result<(Vec<Message>, Vec<OtherMessage>), FileError> {
+    let Contents { messages, others, found } = contents(bytes, encoding)?;
     if messages.is_empty() && !others.iter().any(|other| other.is_report) {
         return Err(Cause::NoMessage(found).into());
     }
@@ -130,9 +142,9 @@ struct Contents {
     found: String,
 }
 
-fn contents(bytes: Vec<u8>) -> Result<Contents, FileError> {
+fn contents(bytes: Vec<u8>, encoding: Option<Encoding>) -> Result<Contents, FileError> {
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(Cause::TooLarge.into());
     }
-    scan::scan(&Arc::new(decode::decode(bytes, Extent::Whole)?))
+    scan::scan(&Arc::new(decode::decode(bytes, encoding)?))
 }

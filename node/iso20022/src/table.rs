@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `options`, `column`, `error`, `warning` | what a caller asks for, why a file is refused, and what is said of one that is read |
 //! | `format` | the formats that are not read |
-//! | `encoding`, `delimited` | a CSV file's cells |
+//! | `delimited` | a CSV file's cells |
 //! | `package`, `parts`, `xlsx`, `sheets` | a workbook's cells, and the choice of its sheet |
 //! | `probe` | payments outside of the table |
 //! | `header`, `builder`, `rows` | from cells to a table, for both |
@@ -20,7 +20,6 @@ mod cell;
 mod column;
 mod date;
 mod delimited;
-mod encoding;
 mod error;
 mod format;
 mod header;
@@ -43,7 +42,7 @@ pub use column::{Column, Kind};
 use error::Faults;
 pub use error::{Cause, Fault, Format, Limit, TableError};
 pub(crate) use format::markup;
-pub use options::{DateOrder, DecimalMark, Encoding, OptionError, Options};
+pub use options::{DateOrder, DecimalMark, OptionError, Options};
 pub use package::MAX_XLSX_BYTES;
 pub use payments::{PAYMENT_COLUMNS, Payment, Payments};
 pub use rows::{Row, Table};

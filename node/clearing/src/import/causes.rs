@@ -82,6 +82,7 @@ causes! {
     // The journal's banks, dates and currencies.
     OtherSender: Recorded, "AG01", "the sender is not the paying bank, and is not declared to act for it";
     FutureDate: Pending, "DT04", "its business date is not open yet";
+    NoZone: Pending, "NARR", "its only date is an instant, whose business date needs a time zone: the clearing house has to import it with --time-zone";
     UnknownPayer: Pending, "DNOR", "the paying bank has no POSITION account";
     UnknownPayee: Pending, "CNOR", "the receiving bank has no POSITION account";
     OtherDigits: Lasting, "AM03", "the journal has this currency with other decimals than ISO 4217";

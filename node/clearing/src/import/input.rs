@@ -11,6 +11,7 @@ use tercet_iso20022::message::{
 };
 use tercet_iso20022::read::{self, FileError, Form};
 use tercet_iso20022::table::{self, Payment, Payments, Warning};
+use tercet_iso20022::text::{self, Undecodable};
 use tercet_iso20022::write::derived_id;
 use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, Sha256, sha256};
@@ -26,6 +27,8 @@ use crate::Notice;
 use crate::overrides::{Doubt, Finding};
 use crate::participants::Banks;
 use crate::text::hex;
+
+const TWO_READINGS: &str = "it is valid UTF-8, and --encoding would make another text of it: import it without --encoding, or with it as the only PATH";
 
 /// One message, the table of a file, or a whole file that is not used.
 #[derive(Debug)]
@@ -63,7 +66,8 @@ pub(super) enum Content {
     Other(OtherMessage),
     /// The instructions of a hidden or temporary file.
     PassedOver,
-    /// A file that cannot be read, with the line and the cause. If it is XML, its sender expects a pacs.002.
+    /// A file that cannot be read, with the line and the cause. If it is XML, its sender expects a pacs.002. Without a
+    /// form, it is the operator's matter: it gets no answer, and is pending.
     Unreadable(String, Option<Form>),
     /// A file that may be complete later, and so gets no answer yet. The text says what is missing.
     HeldBack(String),
@@ -157,7 +161,12 @@ impl<'a> Deref for Instruction<'a> {
 
 impl From<FileError> for Content {
     fn from(error: FileError) -> Self {
-        let is_xml = !matches!(error.cause, read::Cause::Io(_) | read::Cause::TooLarge);
+        let is_xml = !matches!(
+            error.cause,
+            read::Cause::Io(_)
+                | read::Cause::TooLarge
+                | read::Cause::Undecodable(Undecodable { is_stated_by_file: false, .. })
+        );
         Self::Unreadable(error.to_string(), is_xml.then_some(Form::Xml))
     }
 }
@@ -182,12 +191,21 @@ impl Rules {
         let bytes = read::load(&file.path)?;
         let missing = before.and_then(|before| complete::check_marker(&file.path, before).err());
         let parsed = match Form::of(&bytes) {
+            _ if self.has_two_readings(file, &bytes) => {
+                Err(Content::Unreadable(TWO_READINGS.to_owned(), None))
+            }
             Form::Xml => self.messages(file, bytes),
             Form::Xlsx => self.table(file, &bytes, Form::Xlsx, None),
             // A waiver may stand in for the marker.
             form => self.table(file, &bytes, form, missing.as_deref()),
         };
         parsed.map_err(|unread| missing.map_or(unread, Content::HeldBack))
+    }
+
+    /// Whether `--encoding` may be meant for other files, and would garble this one.
+    fn has_two_readings(&self, file: &InputFile, bytes: &[u8]) -> bool {
+        self.order.paths != std::slice::from_ref(&file.path)
+            && self.order.table.encoding.is_some_and(|given| text::is_also_utf8(bytes, given))
     }
 
     /// `incomplete` says why the file may be cut short.
@@ -199,8 +217,11 @@ impl Rules {
         incomplete: Option<&str>,
     ) -> Result<Vec<Part<'f>>, Content> {
         // Also where the journal does not keep them, the other columns tell one payment from another.
-        let payments = table::read_whole_payments(bytes, &self.order.table, &self.currencies)
-            .map_err(|error| Content::Unreadable(error.to_string(), Some(form)))?;
+        let payments =
+            table::read_whole_payments(bytes, &self.order.table, &self.currencies).map_err(|error| {
+                let is_for_operator = matches!(error.flag(), Some("--encoding" | "--time-zone"));
+                Content::Unreadable(error.to_string(), (!is_for_operator).then_some(form))
+            })?;
         let mut warnings = payments.warnings();
         if self.order.keeps_columns()
             && payments.has_stale_others()
@@ -224,13 +245,14 @@ impl Rules {
     fn messages<'f>(&self, file: &'f InputFile, bytes: Vec<u8>) -> Result<Vec<Part<'f>>, Content> {
         let content = |mut message: Message| {
             message.allow_currencies(&self.currencies);
+            message.set_zone(self.order.table.zone.clone());
             Content::Message(Box::new(message))
         };
         let part = |content| {
             let part = Part::new(file, self.clone(), content);
             Part { doubts: Vec::from_iter(part.doubt_about_header()), ..part }
         };
-        let (messages, others) = read::read_contents(bytes)?;
+        let (messages, others) = read::read_contents(bytes, self.order.table.encoding)?;
         Ok(messages
             .into_iter()
             .map(content)
@@ -367,7 +389,7 @@ impl<'f> Part<'f> {
             let [from, to] = it.addressed;
             let texts = [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id, from, to];
             asked.update(texts.join("\0") + "\0");
-            asked.update(it.date.map_or(0, |date| date.number()).to_le_bytes());
+            asked.update(it.written_date.map_or(0, |date| date.number()).to_le_bytes());
             asked.update(it.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
             asked.update(it.amount.map_or([0; 3], |amount| amount.currency.code));
         }
@@ -408,6 +430,7 @@ impl<'f> Part<'f> {
             Some(Cause::OtherSender)
         } else {
             route::objection(message.header(), &particulars, rules.order.allow_test)
+                .or(it.needs_zone.then_some(Cause::NoZone))
         };
         match &self.group {
             Some(Ok(payments)) => {
@@ -448,6 +471,7 @@ pub(super) fn transaction_of(row: Payment<'_>, position: usize) -> Transaction<'
         tx_id: row.id,
         uetr: row.uetr.unwrap_or_default(),
         date: Some(row.date),
+        written_date: Some(row.written_date),
         amount: Some(Amount { minor_units: row.amount, currency: row.currency }),
         debited_agent: row.from,
         credited_agent: row.to,
@@ -487,10 +511,12 @@ pub(super) fn example_under<'a>(
 /// The payment `T1` of 1.00 CNY from `AAAACNBJ` to `BBBBCNSH` on 2026-01-05.
 #[cfg(test)]
 pub(super) fn example() -> Transaction<'static> {
+    let date = BusinessDate::parse("2026-01-05").unwrap();
     let row = Payment {
         line: 1,
         id: "T1",
-        date: tercet_proto::canonical::BusinessDate::parse("2026-01-05").unwrap(),
+        date,
+        written_date: date,
         from: "AAAACNBJ",
         to: "BBBBCNSH",
         amount: 100,

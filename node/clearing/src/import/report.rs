@@ -73,7 +73,7 @@ impl<'a> Described<'a> {
             end_to_end_id: it.end_to_end_id,
             tx_id: it.tx_id,
             uetr: it.uetr,
-            settlement_date: or(it.date_text, it.date.map(|date| date.to_string())),
+            settlement_date: it.date.map_or_else(|| it.date_text.to_owned(), |date| date.to_string()),
             currency: or(it.currency, it.amount.map(|amount| amount.currency.code_text())),
             amount: or(
                 it.amount_text,
@@ -349,6 +349,7 @@ impl<'a> Report<'a> {
             Content::Other(_) | Content::PassedOver => {
                 (&mut self.tally.unhandled, Status::Rejected, &*refused)
             }
+            Content::Unreadable(_, None) => (&mut self.tally.unreadable, Status::Pending, &*refused),
             _ => (&mut self.tally.unreadable, Status::Rejected, &*refused),
         };
         *count += 1;

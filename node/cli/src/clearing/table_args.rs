@@ -1,9 +1,11 @@
-//! The flags that say how to read a CSV or xlsx file, which every command that reads one has.
+//! The flags that say how to read a file of payments, which every command that reads one has.
 
 use clap::Args;
-use tercet_iso20022::table::{DateOrder, DecimalMark, Encoding, Options};
+use tercet_calendar::Zone;
+use tercet_iso20022::table::{DateOrder, DecimalMark, Options};
+use tercet_iso20022::text::Encoding;
 
-/// How to read CSV and xlsx files. Most files need none of these.
+/// How to read XML, CSV and xlsx files. Most files need none of these.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct TableArgs {
     /// CSV, xlsx: reads the column NAME from the one with this header, or from the Nth with `#N`, as in `to=bank_to`
@@ -12,9 +14,12 @@ pub(crate) struct TableArgs {
     /// CSV, xlsx: supplies the value of a column that the file lacks, as in `currency=CZK`
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = assignment)]
     values: Vec<(String, String)>,
-    /// CSV: the encoding, such as utf-8, gb18030 or windows-1252, if the bytes leave it open
+    /// The encoding of files without a byte order mark or an XML declaration, such as gb18030, shift_jis or windows-1252 [default: utf-8]
     #[arg(long, value_name = "NAME")]
     encoding: Option<Encoding>,
+    /// The time zone of the journal's business dates, such as Asia/Shanghai. It gives a time like 2026-01-05T23:30:00Z its date
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<Zone>,
     /// CSV, xlsx: the order in dates such as 1/5/2026: dmy, mdy or ymd, or a pattern such as DD/MM/YYYY
     #[arg(long, value_name = "ORDER")]
     date_format: Option<DateOrder>,
@@ -37,6 +42,7 @@ impl TableArgs {
             columns: self.columns.clone(),
             values: self.values.clone(),
             encoding: self.encoding,
+            zone: self.time_zone.clone(),
             date_order: self.date_format,
             decimal_mark: point.or(self.decimal_comma.then_some(DecimalMark::Comma)),
             sheet: self.sheet.clone(),

@@ -8,7 +8,7 @@ pub(crate) use super::amount::Sum;
 use super::amount::{figures, minor_units};
 use super::fault::{Fault, FaultCode};
 use super::values::{Field, Row, Values};
-use super::{Amount, Direction, Message, MessageType, Original, Transaction};
+use super::{Amount, Direction, Message, MessageType, Original, StatedDate, Transaction};
 
 /// The fault of a whole message. `sum` is None if an amount is no number: that refuses only its own transaction.
 pub(crate) fn message(kind: MessageType, group: &Values, count: usize, sum: Option<Sum>) -> Option<Fault> {
@@ -70,6 +70,9 @@ pub(super) fn transaction<'a>(message: &'a Message, index: usize, row: &Row<'a>)
     let is_date_of_creation =
         kind.moves_money() && settlement_date.is_none() && !message.created().is_empty();
     let date = if is_date_of_creation { message.created() } else { settlement_date.unwrap_or_default() };
+    let stated = StatedDate::parse(date);
+    let (written_date, business_date) =
+        (stated.map(|it| it.written), stated.and_then(|it| message.business_date(it)));
     let bank = |agent, party_agent, party| match kind {
         MessageType::Pacs008 => own_or_group(agent).or(row.find(party_agent)),
         MessageType::Pacs009 => own_or_group(agent).or(row.find(party_agent)).or(row.find(party)),
@@ -100,7 +103,9 @@ pub(super) fn transaction<'a>(message: &'a Message, index: usize, row: &Row<'a>)
         clearing_system_reference: row.get(Field::ClearingSystemReference),
         return_id: row.get(Field::ReturnId),
         date_text: date.char_indices().nth(10).map_or(date, |(end, _)| &date[..end]),
-        date: date_of(date),
+        date: business_date.or(written_date),
+        written_date,
+        needs_zone: written_date.is_some() && business_date.is_none(),
         is_date_of_creation,
         currency: row.get(Field::Currency),
         amount_text: row.get(Field::Amount),
@@ -123,7 +128,7 @@ pub(super) fn transaction<'a>(message: &'a Message, index: usize, row: &Row<'a>)
     transaction
 }
 
-/// The date of an `ISODate` or `ISODateTime` in its own zone, which is the day that its writer means.
+/// The date that an `ISODate` or `ISODateTime` begins with.
 pub(crate) fn date_of(text: &str) -> Option<BusinessDate> {
     let (date, rest) = text.split_at_checked(10)?;
     BusinessDate::parse(date).filter(|_| rest.is_empty() || rest.starts_with(['T', ' ', 'Z', '+', '-']))

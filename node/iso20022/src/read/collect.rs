@@ -12,9 +12,9 @@ use super::decode::line_ends;
 use super::envelope::{Envelope, cut, without_main_branch};
 use super::error::Cause;
 use super::layout::{self, Node};
-use crate::message::judge::{self, Sum, date_of};
+use crate::message::judge::{self, Sum};
 use crate::message::values::{Field, Row, Rows, Values, offset};
-use crate::message::{AccountReport, Balance, Direction, Message, MessageType};
+use crate::message::{AccountReport, Balance, Direction, Message, MessageType, StatedDate};
 use crate::write::xml::is_bic;
 
 /// What the messages of any file may take beside their values. A larger file may take its size twice more.
@@ -221,8 +221,8 @@ impl<'a> Collector<'a> {
                     account: values.get(Field::Id).to_owned(),
                     name: values.get(Field::Name).to_owned(),
                     currency: values.get(Field::Currency).to_owned(),
-                    from: date_of(values.get(Field::Date)),
-                    to: date_of(values.get(Field::SecondDate)),
+                    from: StatedDate::parse(values.get(Field::Date)),
+                    to: StatedDate::parse(values.get(Field::SecondDate)),
                     balances: report.balances,
                     transactions: report.transactions.start..message.rows.len(),
                 });
@@ -262,6 +262,7 @@ impl<'a> Collector<'a> {
             rows: Rows::default(),
             text: Arc::clone(self.text),
             currencies: Vec::new(),
+            zone: None,
             header: self.envelope.message(),
             members: BTreeSet::new(),
         });
@@ -343,17 +344,18 @@ fn balance(line: u32, values: &Values) -> Balance {
         line,
         code: values.get(Field::Id).to_owned(),
         subtype: values.get(Field::Name).to_owned(),
-        date: date_of(values.get(Field::Date)),
+        date: StatedDate::parse(values.get(Field::Date)),
         currency: values.get(Field::Currency).to_owned(),
         amount_text: values.get(Field::Amount).to_owned(),
         direction: Direction::of_code(values.get(Field::Direction)),
     }
 }
 
-/// The amount and currency of a detail. Version 02 has them only among the amount's details.
-fn own_amount<'a>(detail: &Row<'a>) -> Option<(&'a str, &'a str)> {
+/// The amount and currency of a detail: `Amt`, or `AmtDtls/TxAmt` if only that is in the currency of its entry, or version 02 has no other.
+fn own_amount<'a>(detail: &Row<'a>, entry: &Values) -> Option<(&'a str, &'a str)> {
     let of = |amount, currency| Some((detail.find(amount)?, detail.get(currency)));
-    of(Field::Amount, Field::Currency).or_else(|| of(Field::SecondAmount, Field::SecondCurrency))
+    let amounts = [of(Field::Amount, Field::Currency), of(Field::SecondAmount, Field::SecondCurrency)];
+    amounts.into_iter().flatten().min_by_key(|(_, currency)| *currency != entry.get(Field::Currency))
 }
 
 /// Adds a row for each detail of an entry if it has several with their own amounts, else one for the entry.
@@ -380,7 +382,7 @@ fn push_entry(rows: &mut Rows, line: u32, xml: std::ops::Range<u32>, entry: &Val
         }
         // Each detail gets a copy of these, so they are cut to what a valid one needs.
         for (field, value, characters) in [
-            (Field::Date, entry.find(Field::Date).or(entry.find(Field::SecondDate)), 11),
+            (Field::Date, entry.find(Field::Date).or(entry.find(Field::SecondDate)), 35),
             (Field::Direction, direction.or(entry.find(Field::Direction)), 5),
             (Field::Status, entry.find(Field::Status), 5),
             (Field::ServicerReference, entry.find(Field::ServicerReference), 35),
@@ -391,9 +393,9 @@ fn push_entry(rows: &mut Rows, line: u32, xml: std::ops::Range<u32>, entry: &Val
         }
         rows.push(line, xml, &values);
     };
-    if details.len() > 1 && each().all(|detail| own_amount(&detail).is_some()) {
+    if details.len() > 1 && each().all(|detail| own_amount(&detail, entry).is_some()) {
         for detail in each() {
-            let amount = own_amount(&detail).unwrap_or_default();
+            let amount = own_amount(&detail, entry).unwrap_or_default();
             push(detail.line, detail.xml.clone(), amount, detail.find(Field::Direction), Some(&detail));
         }
     } else {

@@ -1,38 +1,27 @@
-//! Makes UTF-8 with line feeds of a file's bytes.
+//! Prepares the text of an XML file: finds its declaration, and gives it line feeds.
 //!
-//! Invariants: no byte is replaced or guessed. The text has no control character that XML forbids. UTF-8 is not copied.
+//! Invariants: the text has no control character that XML forbids. UTF-8 is not copied.
 
-use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use std::borrow::Cow;
+
+use encoding_rs::{GB18030, UTF_8, UTF_16BE, UTF_16LE};
 use tercet_proto::text::quote;
 
 use super::error::{Cause, FileError};
+use crate::text::{self, Encoding};
 
 /// The declaration is looked for in so many bytes. A CNAPS2 signature block lies before it.
 const PROLOGUE_BYTES: usize = 64 << 10;
 
-/// How much of a file the bytes are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Extent {
-    Whole,
-    /// They may end within a character.
-    Head,
-}
-
-/// The encoding that the first bytes show, and the length of their byte order mark.
-fn evident_encoding(bytes: &[u8]) -> Option<(&'static Encoding, usize)> {
-    Encoding::for_bom(bytes).or(match bytes {
-        [1..=0x7f, 0, ..] => Some((UTF_16LE, 0)),
-        [0, 1..=0x7f, ..] => Some((UTF_16BE, 0)),
-        [0x84, 0x31, 0x95, 0x33, ..] => Some((encoding_rs::GB18030, 4)),
-        _ => None,
-    })
+/// The first bytes of a file as text, with a replacement for what cannot be decoded.
+pub(super) fn head(bytes: &[u8], length: usize) -> Cow<'_, str> {
+    let encoding = declared_encoding(bytes).ok().flatten().map_or(UTF_8, |it| it.0);
+    encoding.decode(&bytes[..bytes.len().min(length)]).0
 }
 
 /// Whether the first thing in a file is markup or a CNAPS2 header.
 pub(super) fn begins_as_xml(bytes: &[u8]) -> bool {
-    let (encoding, mark) = evident_encoding(bytes).unwrap_or((UTF_8, 0));
-    let head = &bytes[mark..bytes.len().min(PROLOGUE_BYTES)];
-    let (text, _) = encoding.decode_without_bom_handling(head);
+    let text = head(bytes, PROLOGUE_BYTES);
     let text = text.trim_start_matches(is_padding);
     let is_markup = |rest: &str| rest.starts_with(|next: char| next.is_alphabetic() || "?!_".contains(next));
     text.starts_with("{H:") || text.strip_prefix('<').is_some_and(is_markup)
@@ -56,64 +45,47 @@ pub(super) fn behind_blocks(mut text: &str) -> &str {
     }
 }
 
-/// The encoding that the declaration names.
-fn declared_encoding(bytes: &[u8]) -> Result<&'static Encoding, Cause> {
-    let head = String::from_utf8_lossy(&bytes[..bytes.len().min(PROLOGUE_BYTES)]);
+/// The encoding that the declaration names. Behind a byte order mark it does not count, because an editor leaves it as it is.
+pub(crate) fn declared_encoding(bytes: &[u8]) -> Result<Option<Encoding>, Cause> {
+    let head = match bytes {
+        _ if encoding_rs::Encoding::for_bom(bytes).is_some() => return Ok(None),
+        // A declaration in UTF-16, and the mark of GB18030.
+        [b'<', 0, ..] => return Ok(Some(Encoding(UTF_16LE))),
+        [0, b'<', ..] => return Ok(Some(Encoding(UTF_16BE))),
+        [0x84, 0x31, 0x95, 0x33, ..] => return Ok(Some(Encoding(GB18030))),
+        _ => String::from_utf8_lossy(&bytes[..bytes.len().min(PROLOGUE_BYTES)]),
+    };
     let label = (|| {
         let (declaration, _) = behind_blocks(&head).strip_prefix("<?xml")?.split_once("?>")?;
         let (_, rest) = declaration.split_once("encoding")?;
         rest.split(['"', '\'']).nth(1)
     })();
-    let Some(label) = label.map(str::trim).filter(|label| !label.is_empty()) else { return Ok(UTF_8) };
-    let known = match label.to_ascii_lowercase().replace('_', "-").as_str() {
-        // A declaration that can be read in single bytes is not in UTF-16, although writers into strings say so.
-        "utf-16" | "utf-16le" | "utf-16be" | "unicode" | "us-ascii" | "ascii" => Some(UTF_8),
-        "cp936" | "windows-936" | "euc-cn" => Some(encoding_rs::GBK),
-        "latin-1" => Some(encoding_rs::WINDOWS_1252),
-        _ => Encoding::for_label(label.as_bytes()),
-    };
-    known
-        .filter(|encoding| encoding.is_ascii_compatible())
-        .ok_or_else(|| Cause::UnknownEncoding(quote(label)))
+    let Some(label) = label.map(str::trim).filter(|label| !label.is_empty()) else { return Ok(None) };
+    let named: Encoding = label.parse().map_err(|_| Cause::UnknownEncoding(quote(label)))?;
+    // A declaration that can be read in single bytes is in UTF-8, although writers into strings say UTF-16.
+    Ok(Some(Encoding(named.0.output_encoding())))
 }
 
-/// The text of a file. A byte order mark counts more than the declaration, which an editor leaves as it is.
-pub(super) fn decode(bytes: Vec<u8>, extent: Extent) -> Result<String, FileError> {
-    let encoding = match evident_encoding(&bytes) {
-        Some((encoding, _)) => encoding,
-        None => declared_encoding(&bytes).map_err(|cause| FileError { line: Some(1), cause })?,
-    };
-    let mut bytes = if encoding == UTF_8 && extent == Extent::Whole {
-        bytes
-    } else {
-        transcode(bytes, encoding, extent)?
-    };
+/// The text of a whole file. `given` is the encoding of one that states none.
+pub(super) fn decode(bytes: Vec<u8>, given: Option<Encoding>) -> Result<String, FileError> {
+    let declared = declared_encoding(&bytes).map_err(|cause| FileError { line: Some(1), cause })?;
+    let decoded = text::decode(&bytes, declared, given)
+        .map_err(|error| FileError { line: Some(error.line), cause: Cause::Undecodable(error) })?;
+    if let Cow::Owned(text) = decoded {
+        drop(bytes);
+        return normalize(text.into_bytes());
+    }
+    normalize(bytes)
+}
+
+/// UTF-8 as the scanner takes it.
+pub(super) fn normalize(mut bytes: Vec<u8>) -> Result<String, FileError> {
     // Some gateways fill the last record, or end a file as DOS did.
     while matches!(bytes.last(), Some(0 | 0x1a | b' ' | b'\r' | b'\n')) {
         bytes.pop();
     }
     unify_line_ends(&mut bytes)?;
-    String::from_utf8(bytes).map_err(|error| {
-        at_end_of(&error.as_bytes()[..error.utf8_error().valid_up_to()], Cause::Undecodable(UTF_8.name()))
-    })
-}
-
-fn transcode(bytes: Vec<u8>, encoding: &'static Encoding, extent: Extent) -> Result<Vec<u8>, FileError> {
-    let mut decoder = encoding.new_decoder_without_bom_handling();
-    let (mut rest, mut text, mut piece) = (&bytes[..], Vec::with_capacity(bytes.len() / 2 * 3), [0; 8 << 10]);
-    loop {
-        let (result, read, written) =
-            decoder.decode_to_utf8_without_replacement(rest, &mut piece, extent == Extent::Whole);
-        text.extend_from_slice(&piece[..written]);
-        rest = &rest[read..];
-        match result {
-            DecoderResult::InputEmpty => return Ok(text),
-            DecoderResult::OutputFull => {}
-            DecoderResult::Malformed(..) => {
-                return Err(at_end_of(&text, Cause::Undecodable(encoding.name())));
-            }
-        }
-    }
+    String::from_utf8(bytes).map_err(|error| Cause::Malformed(error.to_string()).into())
 }
 
 /// Replaces CR LF and CR by LF, as XML does, and refuses the control characters that it forbids.

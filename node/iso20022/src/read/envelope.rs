@@ -211,7 +211,7 @@ mod tests {
             (&attached, "Doc"),
         ] {
             let (messages, others) =
-                read_contents(format!("<Bulk><GrpHdr/>{beside}{PAYMENT}</Bulk>").into()).unwrap();
+                read_contents(format!("<Bulk><GrpHdr/>{beside}{PAYMENT}</Bulk>").into(), None).unwrap();
             let names =
                 others.into_iter().map(|it| if it.is_report { format!("({})", it.name) } else { it.name });
             assert_eq!((messages.len(), &*names.collect::<Vec<_>>().join(" ")), (1, expected), "{beside}");
@@ -228,7 +228,7 @@ mod tests {
              <E><AppHdr>{bic}<CpyDplct>COPY</CpyDplct><Rltd>{member}<BizSvc>TEST</BizSvc></Rltd></AppHdr>{PAYMENT}{PAYMENT}</E>\
              {PAYMENT}<E><Head><AppHdr>{member}<BizSvc>PROD</BizSvc></AppHdr></Head><Body>{PAYMENT}</Body></E></Bulk>"
         );
-        let (messages, _) = read_contents(text.into()).unwrap();
+        let (messages, _) = read_contents(text.into(), None).unwrap();
         let headers = messages.iter().map(|it| it.header());
         let said = headers.map(|it| [&*it.sender, &it.copy, &it.service, &it.test_code].join("|"));
         assert_eq!(said.collect::<Vec<_>>(), ["AAAACNBJ|COPY||P", "AAAACNBJ|COPY||P", "|||P", "7||PROD|P"]);

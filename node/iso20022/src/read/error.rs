@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::text::Undecodable;
+
 /// The largest file, in bytes.
 pub const MAX_FILE_BYTES: u64 = 256 << 20;
 /// The deepest nesting of elements.
@@ -68,8 +70,8 @@ pub enum Cause {
     #[error("the encoding {0} is not supported; save the file as UTF-8")]
     UnknownEncoding(String),
     /// A byte that is not of the named encoding.
-    #[error("a byte cannot be decoded as {0}; the XML declaration must name the file's encoding")]
-    Undecodable(&'static str),
+    #[error(transparent)]
+    Undecodable(Undecodable),
     /// It is not well-formed.
     #[error("the XML is not well-formed: {0}")]
     Malformed(String),

@@ -71,6 +71,7 @@ impl Builder {
             lines: Vec::new(),
             totals: Vec::new(),
             orders: Orders::new(options.date_order),
+            zone: options.zone.clone(),
             mark: options.decimal_mark,
             hidden: Vec::new(),
             unended: None,
@@ -164,8 +165,7 @@ impl Builder {
 
     /// Makes room for the cells of so many bytes of CSV. Unused room takes no memory, while growing would hold the cells twice.
     pub(super) fn reserve(&mut self, bytes: usize) {
-        // Two bytes of GB18030 are three of UTF-8.
-        self.table.cells.reserve(bytes + bytes / 2);
+        self.table.cells.reserve(bytes);
     }
 
     /// The position and the kind of each used column that can refuse a row.
@@ -253,14 +253,12 @@ impl Builder {
         // A date or an amount tells nearly every row, without folding anything.
         let is_figure = |(value, header): (Option<&Value<'_>>, &String)| match value {
             _ if header.starts_with(|letter: char| letter.is_ascii_digit()) => false,
-            Some(Value::Bytes(bytes, _)) => bytes.first().is_some_and(u8::is_ascii_digit),
+            Some(Value::Text(text)) => text.starts_with(|letter: char| letter.is_ascii_digit()),
             value => matches!(value, Some(Value::Number { .. } | Value::Date(..))),
         };
         !places().any(is_figure)
             && places().all(|(value, header)| {
-                value.map_or(header.is_empty(), |value| {
-                    value.readings().iter().any(|text| folded(text) == *header)
-                })
+                value.map_or(header.is_empty(), |value| folded(&value.text()) == *header)
             })
     }
 
@@ -280,7 +278,7 @@ impl Builder {
                 _ => {}
             }
         }
-        lacks && label.value.readings().iter().any(|text| TOTAL_WORDS.contains(&folded(text).as_str()))
+        lacks && TOTAL_WORDS.contains(&folded(&label.value.text()).as_str())
     }
 
     /// The table, and the faults of the rows that it lacks or that contradict `--set`.

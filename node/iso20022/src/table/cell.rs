@@ -6,7 +6,6 @@ use tercet_proto::text::is_hidden;
 use tercet_proto::text::spelling::plain_form;
 
 use super::column::Kind;
-use super::encoding::Charset;
 use super::error::Cause;
 use super::{amount, date};
 
@@ -34,16 +33,10 @@ pub(super) struct Cell<'a> {
 
 #[derive(Debug, Clone)]
 pub(super) enum Value<'a> {
-    /// Of a CSV file, without its quotes.
-    Bytes(Cow<'a, [u8]>, Charset),
+    /// In a CSV file, without its quotes.
     Text(Cow<'a, str>),
     /// `width`: its format fills it with zeros to so many digits.
-    Number {
-        value: f64,
-        width: u8,
-        epoch: date::Epoch,
-        is_formula: bool,
-    },
+    Number { value: f64, width: u8, epoch: date::Epoch, is_formula: bool },
     /// A number that is formatted as a date or a time.
     Date(f64, date::Epoch),
     /// Such as `#N/A`.
@@ -56,36 +49,30 @@ impl Value<'_> {
     /// The bytes of a text; 0 for other values.
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Bytes(bytes, _) => bytes.len(),
             Self::Text(text) => text.len(),
             _ => 0,
         }
     }
 
-    /// What the cell may show, the likeliest first. Only the start of a long text.
-    pub(super) fn readings(&self) -> Vec<Cow<'_, str>> {
+    /// What the cell shows. Only the start of a long text.
+    pub(super) fn text(&self) -> Cow<'_, str> {
         match self {
-            Self::Bytes(bytes, charset) => charset.readings(&bytes[..bytes.len().min(MAX_PADDED_BYTES)]),
-            Self::Text(text) => vec![Cow::Borrowed(&text[..text.floor_char_boundary(MAX_PADDED_BYTES)])],
-            Self::Number { value, .. } | Self::Date(value, _) => vec![significant(*value).into()],
-            Self::Error(text) => vec![Cow::Borrowed(&text[..text.floor_char_boundary(MAX_PADDED_BYTES)])],
-            Self::Uncalculated => Vec::new(),
+            Self::Text(text) => Cow::Borrowed(&text[..text.floor_char_boundary(MAX_PADDED_BYTES)]),
+            Self::Number { value, .. } | Self::Date(value, _) => significant(*value).into(),
+            Self::Error(text) => Cow::Borrowed(&text[..text.floor_char_boundary(MAX_PADDED_BYTES)]),
+            Self::Uncalculated => Cow::Borrowed(""),
         }
     }
 
     /// Whether it is a text such as `=UPPER(G2)`, without a guard.
     pub(super) fn is_formula_text(&self) -> bool {
-        let bytes = match self {
-            Self::Bytes(bytes, _) => bytes,
-            Self::Text(text) => text.as_bytes(),
-            _ => return false,
-        };
-        matches!(bytes, [b'=', next, ..] if next.is_ascii_alphabetic() || *next == b'$')
+        let Self::Text(text) = self else { return false };
+        matches!(text.as_bytes(), [b'=', next, ..] if next.is_ascii_alphabetic() || *next == b'$')
     }
 
     /// The cell for a message.
     pub(super) fn shown(&self) -> String {
-        self.readings().first().map(|text| trim(text).to_owned()).unwrap_or_default()
+        trim(&self.text()).to_owned()
     }
 
     /// Appends the cell's text as a column of this kind keeps it. Dates and amounts are parsed later, when all of them are known.
@@ -94,9 +81,6 @@ impl Value<'_> {
             return Err(Cause::TooLong(MAX_TEXT_BYTES, "bytes"));
         }
         match (self, kind) {
-            (Self::Bytes(bytes, charset), _) => {
-                clean_into(&charset.decode(bytes, matches!(kind, Kind::Date | Kind::Amount))?, kind, out)?;
-            }
             (Self::Text(text), _) => clean_into(text, kind, out)?,
             (Self::Error(_), _) => return Err(Cause::ErrorValue),
             (Self::Uncalculated, _) => return Err(Cause::Uncalculated),

@@ -1,7 +1,9 @@
-//! Dates as people and spreadsheets write them. A time of day is dropped, and no time zone is applied: a business date is a label.
+//! Dates as people and spreadsheets write them. A local time of day is dropped. A time with an offset is an instant, whose date
+//! depends on the zone.
 
 use std::ops::Range;
 
+use tercet_calendar::Instant;
 use tercet_proto::canonical::BusinessDate;
 
 use super::error::Cause;
@@ -182,4 +184,16 @@ fn without_time(text: &str) -> Option<&str> {
         && after.bytes().all(|byte| byte.is_ascii_digit() || b":.,+- ".contains(&byte));
     let date = date.trim_end_matches([' ', '上', '下', '午']);
     is_time.then(|| date.strip_suffix('T').unwrap_or(date))
+}
+
+/// The instant that a text states, if its time ends in `Z`, `UTC` or an offset. `date` is what it says before that time.
+pub(super) fn instant(text: &str, date: BusinessDate) -> Result<Option<Instant>, Cause> {
+    let Some((before, after)) = text.split_once(':') else { return Ok(None) };
+    let after = after.replace(' ', "").replace("UTC", "Z");
+    if !after.contains(['Z', '+', '-']) {
+        return Ok(None);
+    }
+    let hour = &before[before.trim_end_matches(|letter: char| letter.is_ascii_digit()).len()..];
+    let instant = Instant::parse(&format!("{date}T{hour:0>2}:{after}")).filter(|_| !before.contains('午'));
+    instant.map(Some).ok_or(Cause::NotDate)
 }

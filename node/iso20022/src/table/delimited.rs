@@ -9,17 +9,20 @@ use super::amount::Amount;
 use super::builder::{Builder, value_at};
 use super::cell::{Cell, MAX_CELL_BYTES, MAX_CELLS, Value};
 use super::column::Kind;
-use super::encoding::{self, Charset};
-use super::error::{Cause, Fault, Limit, TableError};
+use super::error::{Cause, Fault, Format, Limit, TableError};
+use super::format::is_binary;
 use super::header::{Header, LAST_HEADER_LINE, Search, Wanted};
 use super::options::Options;
+use crate::text::{decode, line_ends};
 
 /// Each is tried, so the line `sep=;` is just a title.
 const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
 
 pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<Builder, TableError> {
-    let (body, charset) = encoding::detect(file, options.encoding.map(|encoding| encoding.0))?;
-    let (mut rows, header) = find_header(&body, charset, wanted)?;
+    let body = decode(file, None, options.encoding).map_err(|error| {
+        if is_binary(file) { Format::Binary.into() } else { TableError::Undecodable(error) }
+    })?;
+    let (mut rows, header) = find_header(&body, wanted)?;
     let (width, mut builder) = (rows.width, Builder::new(wanted, header, options));
     builder.reserve(rows.rest.len());
     let last_used = builder.used().map(|(at, _)| at).max().unwrap_or(0);
@@ -55,7 +58,7 @@ pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<
         let mut probe = builder.probe();
         // A file that was joined in front may have another separator. With a wrong one, a title's quotes may not close.
         for separator in SEPARATORS {
-            let mut titles = Rows::new(&body, charset, separator);
+            let mut titles = Rows::new(&body, separator);
             probe.begin("");
             while titles.next_line < builder.header_line() && titles.advance() == Ok(true) {
                 builder.push_title(&mut probe, titles.line, &titles.cells);
@@ -66,14 +69,9 @@ pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<
 }
 
 /// The first row that is a header with any separator, and the reader that has just read it.
-fn find_header<'a>(
-    body: &'a [u8],
-    charset: Charset,
-    wanted: &[Wanted],
-) -> Result<(Rows<'a>, Header), TableError> {
+fn find_header<'a>(body: &'a str, wanted: &[Wanted]) -> Result<(Rows<'a>, Header), TableError> {
     let mut search = Search::new(wanted);
-    let mut readers: Vec<_> =
-        SEPARATORS.iter().map(|&separator| Rows::new(body, charset, separator)).collect();
+    let mut readers: Vec<_> = SEPARATORS.iter().map(|&separator| Rows::new(body, separator)).collect();
     let mut first_error = None;
     // Side by side, so that a wrong separator reads no further than the right one.
     while let Some(at) = (0..readers.len()).min_by_key(|at| readers[*at].next_line) {
@@ -90,8 +88,8 @@ fn find_header<'a>(
         }
         readers.remove(at);
     }
-    encoding::check_is_text(body)?;
     match (search.give_up(), first_error) {
+        _ if is_binary(body.as_bytes()) => Err(Format::Binary.into()),
         (TableError::Empty, Some(error)) => Err(error),
         (error, _) => Err(error),
     }
@@ -99,8 +97,7 @@ fn find_header<'a>(
 
 /// A reader that holds one row.
 struct Rows<'a> {
-    rest: &'a [u8],
-    charset: Charset,
+    rest: &'a str,
     separator: u8,
     next_line: u32,
     line: u32,
@@ -111,17 +108,8 @@ struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    fn new(rest: &'a [u8], charset: Charset, separator: u8) -> Self {
-        Self {
-            rest,
-            charset,
-            separator,
-            next_line: 1,
-            line: 0,
-            cells: Vec::new(),
-            width: 0,
-            has_line_end: false,
-        }
+    fn new(rest: &'a str, separator: u8) -> Self {
+        Self { rest, separator, next_line: 1, line: 0, cells: Vec::new(), width: 0, has_line_end: false }
     }
 
     /// Reads the next row. False: there is none.
@@ -132,15 +120,15 @@ impl<'a> Rows<'a> {
         self.cells.clear();
         (self.line, self.width) = (self.next_line, 0);
         loop {
-            let bytes = self.take_cell()?;
-            if !bytes.trim_ascii().is_empty() {
-                self.cells.push(Cell { at: self.width, value: Value::Bytes(bytes, self.charset) });
+            let text = self.take_cell()?;
+            if !text.trim_ascii().is_empty() {
+                self.cells.push(Cell { at: self.width, value: Value::Text(text) });
             }
             self.width += 1;
-            match self.rest {
-                [byte, rest @ ..] if *byte == self.separator => self.rest = rest,
+            match self.rest.as_bytes() {
+                [byte, ..] if *byte == self.separator => self.rest = &self.rest[1..],
                 [b'\r', b'\n', rest @ ..] | [_, rest @ ..] => {
-                    (self.rest, self.has_line_end) = (rest, true);
+                    (self.rest, self.has_line_end) = (&self.rest[self.rest.len() - rest.len()..], true);
                     break;
                 }
                 [] => {
@@ -157,10 +145,10 @@ impl<'a> Rows<'a> {
     }
 
     /// Takes a cell, up to the separator or the line's end.
-    fn take_cell(&mut self) -> Result<Cow<'a, [u8]>, TableError> {
+    fn take_cell(&mut self) -> Result<Cow<'a, str>, TableError> {
         let all = self.rest;
         // Nothing looks further than a cell may be long.
-        let text = &all[..all.len().min(MAX_CELL_BYTES + 8)];
+        let text = &all.as_bytes()[..all.floor_char_boundary(MAX_CELL_BYTES + 8)];
         let separator = self.separator;
         let end_from = |start: usize| {
             let length =
@@ -172,21 +160,21 @@ impl<'a> Rows<'a> {
         let unclosed = Fault::of_row(self.next_line, Cause::UnclosedQuote);
         let (cell, end) = if text.get(blanks) == Some(&b'"') {
             let Some(length) = quoted_length(&text[blanks + 1..]) else {
-                let is_long = text.len() < all.len() && encoding::line_ends(text) == 0;
+                let is_long = text.len() < all.len() && line_ends(text) == 0;
                 return Err(if is_long { Limit::CellBytes.at(Some(self.line)) } else { unclosed.into() });
             };
-            let (inner, after) = (&text[blanks + 1..][..length], blanks + length + 2);
-            let (end, line_ends) = (end_from(after), encoding::line_ends(inner));
+            let (inner, after) = (&all[blanks + 1..][..length], blanks + length + 2);
+            let (end, line_ends) = (end_from(after), line_ends(inner.as_bytes()));
             self.next_line += line_ends;
             match (text[after..end].iter().all(|byte| *byte <= b' '), line_ends) {
                 (true, _) => (unquoted(inner), end),
                 // The quotes are part of the text, as in `"Star" Bank`.
-                (false, 0) => (Cow::Borrowed(&text[..end]), end),
+                (false, 0) => (Cow::Borrowed(&all[..end]), end),
                 (false, _) => return Err(unclosed.into()),
             }
         } else {
             let end = end_from(blanks);
-            (Cow::Borrowed(&text[..end]), end)
+            (Cow::Borrowed(&all[..end]), end)
         };
         if cell.len() > MAX_CELL_BYTES || end == text.len() && end < all.len() {
             return Err(Limit::CellBytes.at(Some(self.line)));
@@ -197,7 +185,7 @@ impl<'a> Rows<'a> {
 
     fn bytes_at(&self, at: u32) -> &[u8] {
         match value_at(&self.cells, at) {
-            Some(Value::Bytes(bytes, _)) => bytes,
+            Some(Value::Text(text)) => text.as_bytes(),
             _ => &[],
         }
     }
@@ -240,14 +228,6 @@ fn quoted_length(text: &[u8]) -> Option<usize> {
 }
 
 /// With one quote for each pair.
-fn unquoted(inner: &[u8]) -> Cow<'_, [u8]> {
-    if !inner.contains(&b'"') {
-        return Cow::Borrowed(inner);
-    }
-    let mut is_second = true;
-    let keeps = |byte: &u8| {
-        is_second ^= *byte == b'"';
-        *byte != b'"' || is_second
-    };
-    Cow::Owned(inner.iter().copied().filter(keeps).collect())
+fn unquoted(inner: &str) -> Cow<'_, str> {
+    if inner.contains('"') { inner.replace("\"\"", "\"").into() } else { inner.into() }
 }

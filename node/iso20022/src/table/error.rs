@@ -4,6 +4,8 @@ use std::fmt;
 
 use tercet_proto::text::{quote, shown};
 
+use crate::text::Undecodable;
+
 /// The most faults that a refusal lists.
 const LISTED_FAULTS: usize = 20;
 
@@ -17,6 +19,9 @@ pub enum TableError {
     /// It is of another format.
     #[error(transparent)]
     Format(#[from] Format),
+    /// It is not text in its encoding.
+    #[error("line {}: {}", .0.line, .0)]
+    Undecodable(Undecodable),
     /// It is past a limit.
     #[error("{}{limit}", at(*line))]
     Limit {
@@ -101,7 +106,7 @@ impl TableError {
     pub fn line(&self) -> Option<u32> {
         match self {
             Self::Limit { line, .. } | Self::NoHeader { line, .. } => *line,
-            Self::TwoColumns { line, .. } => Some(*line),
+            Self::TwoColumns { line, .. } | Self::Undecodable(Undecodable { line, .. }) => Some(*line),
             Self::Rows { faults, .. } => faults.first().map(|fault| fault.line),
             _ => None,
         }
@@ -111,6 +116,7 @@ impl TableError {
     #[must_use]
     pub fn flag(&self) -> Option<&'static str> {
         match self {
+            Self::Undecodable(error) => (!error.is_stated_by_file).then_some("--encoding"),
             Self::NoHeader { .. } | Self::TwoColumns { .. } => Some("--column"),
             Self::SeveralSheets(_) | Self::UnclearSheet { .. } | Self::NoSuchSheet(_) => Some("--sheet"),
             Self::Rows { faults, .. } => faults.iter().find_map(|fault| fault.cause.flag()),
@@ -155,7 +161,9 @@ pub enum Format {
     #[error("the workbook is encrypted: save it without a password")]
     Encrypted,
     /// No text.
-    #[error("this is neither XML, CSV nor xlsx")]
+    #[error(
+        "this is neither XML, CSV nor xlsx; UTF-16 without a byte order mark needs --encoding utf-16le or utf-16be"
+    )]
     Binary,
     /// HTML.
     #[error(
@@ -241,19 +249,15 @@ impl fmt::Display for Fault {
 #[non_exhaustive]
 pub enum Cause {
     #[error(
-        "may be Western text, or of another encoding: say which, as in --encoding windows-1252 or --encoding gb18030"
+        "is an instant, whose date depends on the place: pass the journal's, as in --time-zone Asia/Shanghai"
     )]
-    AmbiguousEncoding,
+    NoZone,
     #[error(
         "is ambiguous, as no row shows the order of day, month and year: pass --date-format dmy, mdy or ymd"
     )]
     AmbiguousDate,
     #[error("is ambiguous, as no amount shows the decimal mark: pass --decimal-point or --decimal-comma")]
     AmbiguousAmount,
-    #[error("a byte cannot be decoded as {0}")]
-    UndecodableLine(&'static str),
-    #[error("has a byte that cannot be decoded as {0}")]
-    Undecodable(&'static str),
     #[error("a quote is opened and not closed before the next row")]
     UnclosedQuote,
     #[error("the row has {cells} cells and the header {header}: a cell with a separator in it needs quotes")]
@@ -317,7 +321,7 @@ impl Cause {
     #[must_use]
     pub fn flag(self) -> Option<&'static str> {
         match self {
-            Self::AmbiguousEncoding => Some("--encoding"),
+            Self::NoZone => Some("--time-zone"),
             Self::AmbiguousDate => Some("--date-format"),
             Self::AmbiguousAmount => Some("--decimal-point or --decimal-comma"),
             _ => None,

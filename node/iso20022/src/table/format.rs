@@ -1,8 +1,7 @@
 //! Recognises what is often named `.xls` or `.csv`, and is neither CSV nor xlsx.
 
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::UTF_8;
 
-use super::encoding::unmarked_utf16;
 use super::error::Format;
 
 /// The first element stands within so many bytes.
@@ -64,7 +63,13 @@ pub(crate) fn markup(file: &[u8]) -> Option<Format> {
 
 /// The first bytes as text. Only its ASCII is sure.
 fn lower_case(file: &[u8], bytes: usize) -> String {
-    let start = &file[..file.len().min(bytes)];
-    let marked = Encoding::for_bom(start).map(|(encoding, _)| encoding);
-    marked.or_else(|| unmarked_utf16(start)).unwrap_or(UTF_8).decode(start).0.to_ascii_lowercase()
+    UTF_8.decode(&file[..file.len().min(bytes)]).0.to_ascii_lowercase()
+}
+
+/// Whether a file has too many control characters to be text. It is asked only of files that are refused anyway.
+pub(super) fn is_binary(file: &[u8]) -> bool {
+    let start = lower_case(file, PROLOGUE_BYTES);
+    let controls =
+        start.bytes().filter(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace()).count();
+    controls * 20 > file.len().min(PROLOGUE_BYTES) || start.starts_with("%pdf-")
 }

@@ -94,8 +94,8 @@ struct Closest {
 /// A cell of a row that may be the header.
 struct Title<'a> {
     at: u32,
-    readings: Vec<Cow<'a, str>>,
-    folded: Vec<String>,
+    text: Cow<'a, str>,
+    folded: String,
 }
 
 impl<'a> Search<'a> {
@@ -106,8 +106,8 @@ impl<'a> Search<'a> {
     /// The header, if this row names all columns that are needed.
     pub(super) fn try_row(&mut self, line: u32, cells: &[Cell<'_>]) -> Result<Option<Header>, TableError> {
         let titles = cells.iter().map(|cell| {
-            let readings = cell.value.readings();
-            Title { at: cell.at, folded: readings.iter().map(|text| folded(text)).collect(), readings }
+            let text = cell.value.text();
+            Title { at: cell.at, folded: folded(&text), text }
         });
         let titles: Vec<_> = titles.collect();
         let mut places: Vec<Option<(u32, String)>> = Vec::new();
@@ -125,7 +125,7 @@ impl<'a> Search<'a> {
             let place = match matches[..] {
                 [] => position().map(|at| {
                     let title = titles.iter().find(|title| title.at == at);
-                    (at, title.and_then(|title| title.folded.first().cloned()).unwrap_or_default())
+                    (at, title.map(|title| title.folded.clone()).unwrap_or_default())
                 }),
                 [first, ..] => Some((first, folded(header))),
             };
@@ -173,12 +173,12 @@ fn matching<'w>(wanted: &'w Wanted, titles: &[Title<'_>]) -> (&'w str, Vec<u32>)
         let header = folded(header);
         titles
             .iter()
-            .filter(|title| !header.is_empty() && title.folded.contains(&header))
+            .filter(|title| !header.is_empty() && title.folded == header)
             .map(|title| title.at)
             .collect()
     };
     if let Some(header) = &wanted.header {
-        let is_exact = |title: &&Title<'_>| title.readings.iter().any(|text| cell::trim(text) == header);
+        let is_exact = |title: &&Title<'_>| cell::trim(&title.text) == header;
         let exact: Vec<_> = titles.iter().filter(is_exact).map(|title| title.at).collect();
         return (header, if exact.is_empty() { alike(header) } else { exact });
     }

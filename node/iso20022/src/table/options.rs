@@ -2,6 +2,10 @@
 
 use std::str::FromStr;
 
+use tercet_calendar::Zone;
+
+use crate::text::Encoding;
+
 /// How to read a file. The default serves every file that is not ambiguous.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
@@ -9,8 +13,10 @@ pub struct Options {
     pub columns: Vec<(String, String)>,
     /// `--set`: a column's name, and its value where the file has none. A row with another value is refused.
     pub values: Vec<(String, String)>,
-    /// `--encoding`. A byte order mark overrules it.
+    /// `--encoding`. A byte order mark or an XML declaration overrules it.
     pub encoding: Option<Encoding>,
+    /// `--time-zone`. It gives a time with an offset its date.
+    pub zone: Option<Zone>,
     /// `--date-format`. It does not concern dates that begin with a year of four digits.
     pub date_order: Option<DateOrder>,
     /// `--decimal-point` or `--decimal-comma`. It does not concern the numbers of a workbook.
@@ -18,10 +24,6 @@ pub struct Options {
     /// `--sheet`.
     pub sheet: Option<String>,
 }
-
-/// A character encoding, by one of its WHATWG labels.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Encoding(pub(super) &'static encoding_rs::Encoding);
 
 /// The order of day, month and year.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,30 +48,9 @@ pub enum DecimalMark {
 /// A flag's value that means nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OptionError {
-    /// Of `--encoding`.
-    #[error("no such encoding; try utf-8, utf-16, gb18030, windows-1252 or windows-1250")]
-    Encoding,
     /// Of `--date-format`.
     #[error("dmy, mdy or ymd is needed, or a pattern such as DD/MM/YYYY")]
     DateOrder,
-}
-
-impl FromStr for Encoding {
-    type Err = OptionError;
-
-    fn from_str(label: &str) -> Result<Self, OptionError> {
-        let label = label.to_ascii_lowercase();
-        // What Python and Windows call them.
-        let label = match label.as_str() {
-            "utf-8-sig" => "utf-8",
-            "utf16" => "utf-16",
-            "latin-1" => "latin1",
-            "cp936" => "gbk",
-            other => other,
-        };
-        let known = encoding_rs::Encoding::for_label_no_replacement(label.as_bytes());
-        known.map(Self).ok_or(OptionError::Encoding)
-    }
 }
 
 impl FromStr for DateOrder {

@@ -45,6 +45,8 @@ pub struct Payment<'a> {
     pub id: &'a str,
     /// The settlement date.
     pub date: BusinessDate,
+    /// The date as it is written. That of an instant may be another than its date in the zone.
+    pub written_date: BusinessDate,
     /// The paying bank: a plain name of at most 64 bytes.
     pub from: &'a str,
     /// The receiving bank.
@@ -174,7 +176,7 @@ fn payment<'a>(row: &Row<'a>, currencies: &[CurrencySpec]) -> Result<Payment<'a>
         name => Ok(name),
     };
     let id = reference(ID)?.ok_or_else(|| empty(ID))?;
-    let date = row.date(DATE)?.ok_or_else(|| empty(DATE))?;
+    let (date, written_date) = row.dates(DATE)?.ok_or_else(|| empty(DATE))?;
     let (from, to) = (bank(FROM)?, bank(TO)?);
     let currency = row.currency(CURRENCY, currencies)?.ok_or_else(|| empty(CURRENCY))?;
     let amount = match row.amount(AMOUNT, currency.digits)?.ok_or_else(|| empty(AMOUNT))? {
@@ -190,6 +192,7 @@ fn payment<'a>(row: &Row<'a>, currencies: &[CurrencySpec]) -> Result<Payment<'a>
         line: row.line(),
         id,
         date,
+        written_date,
         from,
         to,
         amount,

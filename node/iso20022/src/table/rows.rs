@@ -2,11 +2,12 @@
 //!
 //! A row is parsed each time that it is asked for. So a table takes little more memory than its used cells take in the file.
 
+use tercet_calendar::Zone;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 
 use super::amount::{Amount, EXACT};
 use super::column::{Kind, MAX_USED_COLUMNS};
-use super::date::Orders;
+use super::date::{Orders, instant};
 use super::error::{Cause, Fault};
 use super::header::Wanted;
 use super::options::DecimalMark;
@@ -28,6 +29,7 @@ pub struct Table {
     /// The lines of the rows that call themselves a total, ascending.
     pub(super) totals: Vec<u32>,
     pub(super) orders: Orders,
+    pub(super) zone: Option<Zone>,
     pub(super) mark: Option<DecimalMark>,
     /// The lines that the sheet does not show, ascending.
     pub(super) hidden: Vec<u32>,
@@ -164,7 +166,17 @@ impl<'a> Row<'a> {
     /// # Errors
     /// It is no date, or the file leaves open which.
     pub fn date(&self, column: usize) -> Result<Option<BusinessDate>, Fault> {
-        self.parsed(column, |text| self.table.orders.parse(text))
+        Ok(self.dates(column)?.map(|(date, _)| date))
+    }
+
+    /// The cell's business date, and the date that it is written with.
+    pub(super) fn dates(&self, column: usize) -> Result<Option<(BusinessDate, BusinessDate)>, Fault> {
+        self.parsed(column, |text| {
+            let written = self.table.orders.parse(text)?;
+            let Some(instant) = instant(text, written)? else { return Ok((written, written)) };
+            let zone = self.table.zone.as_ref().ok_or(Cause::NoZone)?;
+            Ok((zone.date_at(instant).ok_or(Cause::NotDate)?, written))
+        })
     }
 
     /// The cell in minor units of a currency with so many digits, with its sign. None: it is empty.

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tercet_iso20022::message::{AccountReport, Balance, Message, MessageType, minor_units};
+use tercet_iso20022::message::{Balance, Message, MessageType, StatedDate, minor_units};
 use tercet_iso20022::read::statement::{Element, Report, outline};
 use tercet_iso20022::write::xml::account_id;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
@@ -88,7 +88,7 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
         let first = source.items.len();
         let tally = add_entries(&mut source, report, known)?;
         let items = &source.items[first..];
-        let (from, to) = stated_period(values, items);
+        let (from, to) = stated_period(report, items)?;
         is_period_whole &= from.is_some() && to.is_some();
         period = [from, to].into_iter().flatten().fold(period, widened);
         codes.extend(<[u8; 3]>::try_from(values.currency.as_bytes()));
@@ -98,7 +98,7 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
         let is_in_currency = items.iter().all(|item| item.currency.code == values.currency.as_bytes())
             && values.balances.iter().all(|balance| balance.currency == values.currency);
         take_account(&mut source, report, names, is_in_currency);
-        add_balances(&mut source, &mut balances, values, (from, to), known)?;
+        add_balances(&mut source, &mut balances, report, (from, to), known)?;
 
         let id = (report.element.find("Id").map_or("", Element::value), &*values.currency);
         let pages = statements.entry(id).or_default();
@@ -121,7 +121,7 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
             .flat_map(|balance| ["Tp", "Amt", "CdtDbtInd", "Dt"].map(|name| balance.find(name)))
             .flatten()
             .for_each(Element::mark);
-        if report.values.from.is_some() && report.values.to.is_some() {
+        if [report.values.from, report.values.to].into_iter().all(|end| date_in(report, end).is_some()) {
             report.element.take("FrToDt");
         }
         for element in [&report.header, &report.element] {
@@ -161,7 +161,7 @@ fn add_entries(source: &mut Source, report: &Report<'_>, known: &[CurrencySpec])
         let amount =
             element.find("Amt").zip(side).and_then(|(amount, side)| entry::amount(amount, side, known));
         tally.add(side, amount, transactions.len(), entry::is_booked(&transactions));
-        entry::add(source, &element, &transactions, known)?;
+        entry::add(source, report.message, &element, &transactions, known)?;
     }
     Ok(tally)
 }
@@ -195,21 +195,23 @@ fn take_account(source: &mut Source, report: &Report<'_>, names: &Names, is_in_c
 fn add_balances(
     source: &mut Source,
     balances: &mut Balances,
-    report: &AccountReport,
+    report: &Report<'_>,
     (from, to): (Option<BusinessDate>, Option<BusinessDate>),
     known: &[CurrencySpec],
 ) -> Result<(), Failure> {
     let mut own = Balances::new();
-    for balance in &report.balances {
+    for balance in &report.values.balances {
         let what = format!("balance {} {}", balance.code, balance.subtype);
         let Some(edge) = edge_of(balance) else {
             source.unchecked.add(Reason::NotInJournal, what.trim_end(), balance.line, &balance.amount_text);
             continue;
         };
-        let stated = stated_balance(balance, edge, if edge == Edge::Opening { from } else { to }, known)?;
+        let own_date = date_in(report, balance.date);
+        let stated =
+            stated_balance(balance, edge, if edge == Edge::Opening { from } else { to }.or(own_date), known)?;
         // An opening balance may have the date of the closing before it.
         if let Some(date) =
-            balance.date.filter(|date| *date > stated.date || *date < stated.date && edge == Edge::Closing)
+            own_date.filter(|date| *date > stated.date || *date < stated.date && edge == Edge::Closing)
         {
             source.unchecked.add(
                 Reason::Unclear,
@@ -247,22 +249,34 @@ fn edge_of(balance: &Balance) -> Option<Edge> {
     }
 }
 
+/// None: there is no date, or it is an instant and there is no zone.
+fn date_in(report: &Report<'_>, stated: Option<StatedDate>) -> Option<BusinessDate> {
+    report.message.business_date(stated?)
+}
+
 /// The first and last date that a statement names. Times in `FrToDt` may lie in the nights around it, so the balances narrow them.
-fn stated_period(report: &AccountReport, items: &[Item]) -> (Option<BusinessDate>, Option<BusinessDate>) {
-    let date = |edge| {
-        report
-            .balances
-            .iter()
-            .filter(|balance| edge_of(balance) == Some(edge))
-            .find_map(|balance| balance.date)
+fn stated_period(
+    report: &Report<'_>,
+    items: &[Item],
+) -> Result<(Option<BusinessDate>, Option<BusinessDate>), Failure> {
+    let values = report.values;
+    // One end of the period, by `FrToDt` and by its balance. Either does without the other.
+    let dates = |end: Option<StatedDate>, edge| {
+        let mut balances = values.balances.iter().filter(|balance| edge_of(balance) == Some(edge));
+        let stated = [end, balances.find_map(|balance| balance.date)];
+        match stated.map(|one| date_in(report, one)) {
+            [None, None] if stated != [None; 2] => Err(at_line(values.line, entry::NO_ZONE)),
+            dates => Ok(dates),
+        }
     };
-    let (opened, closed) = (date(Edge::Opening), date(Edge::Closing));
-    let to = [report.to, closed].into_iter().flatten().filter(|to| Some(*to) >= report.from).min();
+    let ([first, opened], [last, closed]) =
+        (dates(values.from, Edge::Opening)?, dates(values.to, Edge::Closing)?);
+    let to = [last, closed].into_iter().flatten().filter(|to| Some(*to) >= first).min();
     // Many banks give an opening balance the date of the closing before it.
     let is_first_date =
-        |date| report.from.is_some() || to == Some(date) || items.iter().any(|item| item.date == Some(date));
+        |date| first.is_some() || to == Some(date) || items.iter().any(|item| item.date == Some(date));
     let opened = opened.and_then(|date| if is_first_date(date) { Some(date) } else { shifted(date, 1) });
-    (report.from.max(opened.filter(|from| to.is_none_or(|to| *from <= to))), to)
+    Ok((first.max(opened.filter(|from| to.is_none_or(|to| *from <= to))), to))
 }
 
 fn stated_balance(
@@ -275,6 +289,6 @@ fn stated_balance(
     let currency = entry::currency(&balance.currency, known).ok_or_else(|| wrong("currency"))?;
     let amount = i128::from(minor_units(&balance.amount_text, currency.digits).map_err(|_| wrong("amount"))?);
     let amount = signed(balance.direction.ok_or_else(|| wrong("CdtDbtInd"))?, amount);
-    let date = date.or(balance.date).ok_or_else(|| wrong("date"))?;
+    let date = date.ok_or_else(|| wrong("date"))?;
     Ok(StatedBalance { line: balance.line, currency, date, edge, amount })
 }

@@ -45,8 +45,21 @@ const CREDITS: &[&str] = &[
     "credits", "credit amount", "cr", "cr amount", "deposit", "deposits", "deposit amount", "paid in", "money in",
     "贷方", "贷方金额", "贷方金额(元)", "贷方发生额", "贷方发生额(元)", "贷方发生额(收入)", "收入", "收入金额", "收入金额(元)", "存入金额", "转入金额",
 ];
-const MARKS: &[&str] =
-    &["cr/dr", "d/c", "debit/credit", "credit/debit", "借贷标志", "借贷方向", "借贷", "借/贷", "收支"];
+const MARKS: &[&str] = &[
+    "cr/dr",
+    "d/c",
+    "d/k",
+    "s/h",
+    "soll/haben",
+    "af bij",
+    "debit/credit",
+    "credit/debit",
+    "借贷标志",
+    "借贷方向",
+    "借贷",
+    "借/贷",
+    "收支",
+];
 const REFERENCES: &[&str] =
     &["ref", "reference number", "transaction reference", "交易流水号", "流水号", "参考号", "编号"];
 

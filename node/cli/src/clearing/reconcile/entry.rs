@@ -2,7 +2,7 @@
 //!
 //! Invariant: an element is taken only if it is compared. The rest is named.
 
-use tercet_iso20022::message::{Direction, Transaction, minor_units};
+use tercet_iso20022::message::{Direction, Message, StatedDate, Transaction, minor_units};
 use tercet_iso20022::read::statement::Element;
 use tercet_proto::canonical::CurrencySpec;
 
@@ -14,6 +14,8 @@ use super::item::{Item, Mismatch, References, Source, signed};
 use super::report::money;
 use super::unchecked::Reason;
 use crate::common::exit::Failure;
+
+pub(super) const NO_ZONE: &str = "a time with an offset is an instant, whose date depends on the place: pass the journal's, as in --time-zone Asia/Shanghai";
 
 /// The schemas' longest text that is compared.
 const MAX_FACT_CHARS: usize = 500;
@@ -100,6 +102,7 @@ pub(super) fn is_booked(transactions: &[Transaction<'_>]) -> bool {
 
 pub(super) fn add(
     source: &mut Source,
+    message: &Message,
     entry: &Element<'_>,
     transactions: &[Transaction<'_>],
     known: &[CurrencySpec],
@@ -110,7 +113,8 @@ pub(super) fn add(
     }
     let details: Vec<_> = entry.all("NtryDtls").flat_map(|group| group.all("TxDtls")).collect();
     let (first, is_split) = (source.items.len(), transactions.len() > 1);
-    let shared = take_facts(entry, &ENTRY_FACTS[..if is_split { SHARED_FACTS } else { ENTRY_FACTS.len() }]);
+    let shared =
+        take_facts(message, entry, &ENTRY_FACTS[..if is_split { SHARED_FACTS } else { ENTRY_FACTS.len() }]);
     for (at, one) in transactions.iter().enumerate() {
         let (None, Some(amount), Some(direction)) = (&one.fault, one.amount, one.direction) else {
             return Err(at_line(
@@ -118,6 +122,9 @@ pub(super) fn add(
                 one.fault.as_ref().map_or("the entry is malformed", |fault| &fault.sentence),
             ));
         };
+        if one.needs_zone {
+            return Err(at_line(one.line, NO_ZONE));
+        }
         if amount.minor_units == 0 {
             source.unchecked.add(Reason::NotInJournal, "entry of zero", one.line, "");
             continue;
@@ -130,7 +137,7 @@ pub(super) fn add(
             facts: shared
                 .iter()
                 .cloned()
-                .chain(detail.into_iter().flat_map(|detail| take_detail(detail)))
+                .chain(detail.into_iter().flat_map(|detail| take_detail(message, detail)))
                 .collect(),
             has_roles: true,
             ..Item::new(one.line.into(), direction, amount.currency, amount.minor_units.into())
@@ -152,20 +159,22 @@ pub(super) fn add(
     Ok(())
 }
 
-fn take_facts(parent: &Element<'_>, paths: &[(&str, &'static str, Field)]) -> Vec<Fact> {
+fn take_facts(message: &Message, parent: &Element<'_>, paths: &[(&str, &'static str, Field)]) -> Vec<Fact> {
     let fact = |&(path, name, field): &(&str, &'static str, Field)| {
-        // A date may have a time or a zone.
-        let length = if field == Field::Date { "YYYY-MM-DD".len() } else { MAX_FACT_CHARS };
-        Some(Fact { field, name, text: parent.take(path)?.value().chars().take(length).collect() })
+        let text = parent.take(path)?.value();
+        let date =
+            StatedDate::parse(text).filter(|_| field == Field::Date).and_then(|it| message.business_date(it));
+        let text = date.map_or_else(|| text.chars().take(MAX_FACT_CHARS).collect(), |date| date.to_string());
+        Some(Fact { field, name, text })
     };
     paths.iter().filter_map(fact).collect()
 }
 
-fn take_detail(detail: &Element<'_>) -> Vec<Fact> {
+fn take_detail(message: &Message, detail: &Element<'_>) -> Vec<Fact> {
     for path in ["Refs/UETR", "Refs/TxId", "Refs/EndToEndId"] {
         detail.take(path);
     }
-    let mut facts = take_facts(detail, &DETAIL_FACTS);
+    let mut facts = take_facts(message, detail, &DETAIL_FACTS);
     for (group, name, role) in BANKS {
         let names = detail.find(group).and_then(|group| group.find(name)).map(take_names).unwrap_or_default();
         facts.extend((!names.is_empty()).then(|| Fact {
@@ -199,8 +208,13 @@ fn amounts<'e, 'a>(
     let side = direction(entry);
     let of =
         |parent: &Element<'_>, path: &str| amount(parent.find(path)?, direction(parent).or(side)?, known);
-    let own_path =
-        |detail: &Element<'_>| if detail.find("Amt").is_some() { "Amt" } else { "AmtDtls/TxAmt/Amt" };
+    // The amount that the reader takes for a detail.
+    let own_path = |detail: &Element<'_>| {
+        let booked = entry.find("Amt").map(|amount| &amount.currency);
+        let paths =
+            ["Amt", "AmtDtls/TxAmt/Amt"].into_iter().filter_map(|path| Some((path, detail.find(path)?)));
+        paths.min_by_key(|(_, amount)| Some(&amount.currency) != booked).map_or("Amt", |(path, _)| path)
+    };
     let own = |detail: &Element<'_>| of(detail, own_path(detail));
     let (total, of_details) = (of(entry, "Amt"), sum(details.iter().map(|detail| own(detail))));
     let groups: Vec<_> = entry.all("NtryDtls").collect();

@@ -293,8 +293,12 @@ fn edge_in(row: &Row<'_>, column: usize) -> Option<Edge> {
 
 fn side_in(row: &Row<'_>, column: usize) -> Option<Direction> {
     match row.text(column).to_ascii_uppercase().as_str() {
-        "DEBIT" | "DBIT" | "DR" | "D" | "借" | "借方" | "支出" => Some(Direction::Debit),
-        "CREDIT" | "CRDT" | "CR" | "C" | "贷" | "贷方" | "收入" => Some(Direction::Credit),
+        "DEBIT" | "DBIT" | "DR" | "DB" | "D" | "DEBET" | "S" | "SOLL" | "AF" | "借" | "借方" | "支出" => {
+            Some(Direction::Debit)
+        }
+        "CREDIT" | "CRDT" | "CR" | "C" | "K" | "KREDIT" | "H" | "HABEN" | "BIJ" | "贷" | "贷方" | "收入" => {
+            Some(Direction::Credit)
+        }
         _ => None,
     }
 }

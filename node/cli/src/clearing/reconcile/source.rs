@@ -3,7 +3,7 @@
 //! Invariant: a malformed entry of the account refuses the file. Errors name the line, but not the file.
 
 use tercet_iso20022::message::Message;
-use tercet_iso20022::read::{Form, read_xml};
+use tercet_iso20022::read::{Form, read_xml_in};
 use tercet_iso20022::table::{self, DecimalMark, Options, Table, TableError};
 use tercet_proto::canonical::CurrencySpec;
 
@@ -28,7 +28,8 @@ pub(super) enum Parsed {
 impl Parsed {
     pub(super) fn of(bytes: Vec<u8>, mut options: Options) -> Result<Self, Failure> {
         if Form::of(&bytes) == Form::Xml {
-            let messages = read_xml(bytes).map_err(unreadable)?;
+            let mut messages = read_xml_in(bytes, options.encoding).map_err(unreadable)?;
+            messages.iter_mut().for_each(|message| message.set_zone(options.zone.clone()));
             return match messages.iter().find(|message| !message.kind.is_camt()) {
                 Some(other) => {
                     Err(at_line(other.line, &format!("this is a {}, no camt.053 or camt.054", other.kind)))
