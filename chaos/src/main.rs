@@ -57,6 +57,8 @@ enum Verb {
     Recovery(ClearingArgs),
     /// Runs every short sequence of what can happen to one payment, judged by what its banks meant and were told
     Sequences(SequencesArgs),
+    /// Plays hundreds of payments over several dates for each seed, judged in the same way
+    Walk(ClearingArgs),
     /// Runs a simulation's fault plan
     Replay(ReplayArgs),
     /// Plants known faults in the code and reports how many seeds each took to be found
@@ -78,6 +80,7 @@ fn main() -> ExitCode {
             | Verb::Month(_)
             | Verb::Recovery(_)
             | Verb::Sequences(_)
+            | Verb::Walk(_)
             | Verb::Replay(_)
             | Verb::Mutants(_)
     ) {
@@ -102,6 +105,7 @@ fn main() -> ExitCode {
         Verb::Month(args) => sim::month(&args),
         Verb::Recovery(args) => sim::recovery(&args),
         Verb::Sequences(args) => sequences(&args),
+        Verb::Walk(args) => sim::walk(&args),
         Verb::Replay(args) => sim::replay(&args),
         Verb::Mutants(args) => sim::mutants(&args),
         Verb::Plan(args) => sim::plan(&args),

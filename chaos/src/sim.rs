@@ -16,6 +16,7 @@
 mod archive;
 pub mod archive_plan;
 mod auditor;
+mod bank_files;
 mod bulk;
 pub mod carrier;
 mod clearing;
@@ -36,6 +37,7 @@ pub mod invariants;
 mod known_keys;
 mod local;
 mod members;
+mod memory;
 pub mod net;
 pub mod node;
 mod outputs;
@@ -55,6 +57,7 @@ pub mod takeover;
 mod together;
 pub mod trace;
 mod variation;
+mod walk;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `tercet-chaos sim`, `clearing`, `month`, `recovery`, `replay` and `mutants`: runs plans, prints one line per seed, and a summary.
+//! `tercet-chaos sim`, `clearing`, `month`, `recovery`, `walk`, `replay` and `mutants`: runs plans, prints one line per seed, and a summary.
 //!
 //! Invariants: data goes to stdout (seed and trace hash, or JSON), the rest to stderr; lines come in the order of the seeds,
 //! whatever `--jobs` is, but one that does not end comes last; a failing seed leaves its plan, and the output names the one command that
@@ -45,7 +45,7 @@ pub struct SimArgs {
     pub out: PathBuf,
 }
 
-/// `tercet-chaos clearing`, `month` and `recovery`
+/// `tercet-chaos clearing`, `month`, `recovery` and `walk`
 #[derive(Debug, clap::Args)]
 pub struct ClearingArgs {
     /// The seeds to run: `A..B`, without B; or one seed
@@ -251,6 +251,14 @@ pub fn month(args: &ClearingArgs) -> Result<Verdict> {
 /// The harness could not do its work.
 pub fn recovery(args: &ClearingArgs) -> Result<Verdict> {
     run_stories(args, recovery::run)
+}
+
+/// Runs the walks of a range of seeds.
+///
+/// # Errors
+/// The harness could not do its work.
+pub fn walk(args: &ClearingArgs) -> Result<Verdict> {
+    run_stories(args, super::walk::run)
 }
 
 fn run_stories(args: &ClearingArgs, simulation: Simulation) -> Result<Verdict> {

@@ -5,14 +5,12 @@
 //! | `events` | the alphabet, and the postings of programs |
 //! | `player`, `files` | what banks and programs do for each event, and the files that they send and collect |
 //! | `oracle` | judges by what the banks meant and what they were told |
-//! | `memory` | a journal without Raft, which is fast enough for all sequences |
 //!
 //! Invariants: each sequence begins with an empty journal, and ends with another import of the inbox and a delivery; a sequence is left out
 //! only if it has an event that cannot happen at its place, or does not differ from another one; shorter sequences come first.
 
 mod events;
 mod files;
-mod memory;
 mod oracle;
 mod player;
 
@@ -26,12 +24,12 @@ use tercet_clearing::Context;
 use tercet_storage::mutants::{self, Mutant};
 
 use self::events::{Event, Legs, Sequence};
-use self::memory::Memory;
 use self::player::Player;
 use super::archive_plan::ArchivePlan;
 use super::cluster::Cluster;
 use super::geo::GeoPlan;
 use super::house::connection::{Connection, OPERATORS};
+use super::memory::Memory;
 use super::plan::Plan;
 use super::trace::DAY_S;
 use super::{Outcome, simulate};

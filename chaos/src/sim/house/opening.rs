@@ -16,7 +16,7 @@ use super::{DATE, FUND, House, JOURNAL};
 use crate::sim::cluster::Unmet;
 
 /// The house's name at the central bank.
-pub(super) const HOUSE: &str = "HOUSCNBJ";
+pub(in crate::sim) const HOUSE: &str = "HOUSCNBJ";
 
 pub(in crate::sim) fn entry(key: String, kind: Kind) -> v1::Entry {
     v1::Entry { key, kind: kind.into(), business_date: DATE.into(), ..Default::default() }

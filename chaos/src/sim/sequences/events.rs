@@ -5,6 +5,11 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 
+use super::files::UETR;
+
+/// The first word of a sequence whose payment has no UETR.
+const NO_UETR: &str = "no-uetr ";
+
 /// An event that comes again is a new message or a new key. Only a row is the same row until the date changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Event {
@@ -38,6 +43,8 @@ pub(super) enum Event {
     ReturnToOther,
     /// B passes the payment on to bank C, under the same UETR.
     Onward,
+    /// A sends another, true payment to B, with the same amount and some of the same references.
+    Similar,
     CutOff,
     /// All files so far are imported again.
     Inbox,
@@ -62,14 +69,22 @@ pub(super) enum Legs {
 /// Events, and how programs book in them.
 #[derive(Debug, Clone)]
 pub(super) struct Sequence {
+    pub(super) has_uetr: bool,
     pub(super) legs: Legs,
     pub(super) events: Vec<Event>,
 }
 
 impl Sequence {
-    /// One for each kind of postings.
+    /// One for each kind of postings, and two for a payment without a UETR.
     pub(super) fn empty_ones() -> Vec<Self> {
-        Legs::value_variants().iter().map(|legs| Self { legs: *legs, events: Vec::new() }).collect()
+        let all = Legs::value_variants().iter().map(|legs| (true, *legs));
+        let all = all.chain([(false, Legs::Two), (false, Legs::PayerFee)]);
+        all.map(|(has_uetr, legs)| Self { has_uetr, legs, events: Vec::new() }).collect()
+    }
+
+    /// Empty: the payment has none.
+    pub(super) const fn uetr(&self) -> &'static str {
+        if self.has_uetr { UETR } else { "" }
     }
 
     /// Whether it gets the longer sequences that begin with a hold and a POST.
@@ -88,7 +103,7 @@ fn name(value: &impl ValueEnum) -> String {
 
 impl fmt::Display for Sequence {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&name(&self.legs))?;
+        write!(out, "{}{}", if self.has_uetr { "" } else { NO_UETR }, name(&self.legs))?;
         self.events.iter().try_for_each(|event| write!(out, " {}", name(event)))
     }
 }
@@ -97,10 +112,12 @@ impl FromStr for Sequence {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let [legs, events @ ..] = &Vec::from_iter(text.split_whitespace())[..] else {
+        let words = text.strip_prefix(NO_UETR).unwrap_or(text);
+        let [legs, events @ ..] = &Vec::from_iter(words.split_whitespace())[..] else {
             return Err("a sequence is written like this: payer-fee hold post return-file".to_owned());
         };
         Ok(Self {
+            has_uetr: words == text,
             legs: ValueEnum::from_str(legs, false)?,
             events: events.iter().map(|event| ValueEnum::from_str(event, false)).collect::<Result<_, _>>()?,
         })

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::events::{Event, Legs, Sequence};
-use super::files::{A, AMOUNT, B, C, Credit, D, PACS_008, SWITCH};
+use super::files::{AMOUNT, CUSTOMER, PACS_008, SWITCH};
+use crate::sim::bank_files::{A, B, C, Credit, D};
 
 /// The fee on an amount that a program books.
 pub(super) const fn fee_on(amount: i64) -> i64 {
@@ -55,6 +56,8 @@ pub(super) struct Oracle {
     returned: i64,
     return_ids: BTreeSet<&'static str>,
     passed_on: i64,
+    /// What A has paid to B by the similar payment.
+    similar: i64,
     /// The date and the seq of each entry that has moved money.
     pub(super) movements: BTreeSet<(String, u64)>,
 }
@@ -103,6 +106,7 @@ impl Oracle {
             Event::Twice => true,
             Event::Post | Event::Void | Event::ReturnToOther => false,
             Event::Onward => self.passed_on > 0,
+            Event::Similar => self.similar > 0,
             _ if back > 0 => return_id.is_some_and(|id| self.return_ids.contains(id)),
             _ => self.is_under_way(),
         };
@@ -147,6 +151,7 @@ impl Oracle {
                 return self.holds.extend([AMOUNT * 6 / 10, AMOUNT * 4 / 10].map(reserve));
             }
             (Event::Onward, _) => return self.passed_on += AMOUNT,
+            (Event::Similar, _) => return self.similar += AMOUNT,
             _ => return,
         };
         self.paid += amount;
@@ -165,7 +170,7 @@ impl Oracle {
     }
 
     pub(super) fn check_balances(&self, legs: Legs, balance: impl Fn(&str) -> i64) -> Result<(), String> {
-        let ((fees, shared), net) = (self.further_legs(legs), self.returnable());
+        let ((fees, shared), net) = (self.further_legs(legs), self.returnable() + self.similar);
         let fee_if = |paying| if legs == paying { fees } else { 0 };
         let expected = [
             (A, -net - fee_if(Legs::PayerFee)),
@@ -184,7 +189,7 @@ impl Oracle {
         let (fees, shared) = self.further_legs(legs);
         let (sum, payer) = match bank {
             A => (self.returned, B),
-            B => (self.paid, A),
+            B => (self.paid + self.similar, A),
             C => (self.passed_on, B),
             D => (shared, C),
             _ => (fees, ""),
@@ -200,7 +205,7 @@ impl Oracle {
                 wrong("is told of another payer")
             })?;
             let is_payee = matches!(bank, B | C);
-            demand(bank == A || may_be_bare || credit.names_customer == is_payee, || {
+            demand(bank == A || may_be_bare || credit.text.contains(CUSTOMER) == is_payee, || {
                 wrong("is told of another customer")
             })?;
             let Some((amount, definition)) = &credit.original else { continue };

@@ -20,8 +20,9 @@ use tercet_proto::v1::posting::Side;
 
 use super::Played;
 use super::events::{Event, Legs, Sequence};
-use super::files::{self, A, AMOUNT, B, C, CUSTOMER, D, SWITCH, UETR};
+use super::files::{self, AMOUNT, CUSTOMER, SWITCH, UETR};
 use super::oracle::{Answer, Instruction, Oracle, fee_on};
+use crate::sim::bank_files::{A, B, C, D, collect_credits};
 use crate::sim::house::opening::{postings, wide_cap};
 use crate::sim::house::paying::Lines;
 
@@ -144,7 +145,7 @@ impl<'a> Player<'a> {
         } else {
             format!("{}-{event:?}", self.step)
         };
-        if let Some(text) = files::file_of(event, &label, DATES[self.day]) {
+        if let Some(text) = files::file_of(event, self.sequence.uetr(), &label, DATES[self.day]) {
             let path = self.folder.join("inbox").join(&label);
             std::fs::write(&path, text).map_err(failed)?;
             if event == Event::Row {
@@ -227,7 +228,7 @@ impl<'a> Player<'a> {
 
     fn root(&self, name: &str, kind: Kind, amount: i64) -> v1::Entry {
         let [instruction_id, end_to_end_id, transaction_id, uetr] =
-            ["I1", "E1", "T1", UETR].map(String::from);
+            ["I1", "E1", "T1", self.sequence.uetr()].map(String::from);
         v1::Entry {
             postings: self.legs(amount),
             references: Some(v1::References {
@@ -363,13 +364,14 @@ impl<'a> Player<'a> {
             self.oracle.check_delivery(
                 legs,
                 bank,
-                &files::credits_in(&order.out.join(bank)).map_err(failed)?,
+                &collect_credits(&order.out.join(bank)).map_err(failed)?,
             )?;
         }
 
         for date in DATES.into_iter().take(self.day + 1) {
-            let (journal, references, from_date, to_date) =
-                (journal.clone(), vec![UETR.into()], date.into(), date.into());
+            let references: &[&str] = if self.sequence.has_uetr { &[UETR] } else { &["T1", "B1"] };
+            let references = references.iter().copied().map(String::from).collect();
+            let (journal, from_date, to_date) = (journal.clone(), date.into(), date.into());
             let request = v1::FindEntriesRequest {
                 journal,
                 references,

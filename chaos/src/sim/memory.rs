@@ -1,7 +1,8 @@
 //! One journal on the real ledger, without Raft, a log or an index.
 //!
-//! It imitates what a replica adds: witnesses, receipts, reads, searches and time-outs. `--replicas` runs the same sequences on the real ones.
+//! It imitates what a replica adds: witnesses, receipts, reads, searches and time-outs. `sequences --replicas` runs on the real ones.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -9,11 +10,11 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, future};
 use tercet_clearing::records::timeout_key;
 use tercet_clearing::{Host, Journals, Reply};
-use tercet_ledger::conversion;
 use tercet_ledger::ledger::{
-    Command, EntryOutcome, HeldReturn, IndexFault, KeyIndex, Ledger, Outcome, PreparedCommand,
+    BalanceRow, Command, EntryOutcome, HeldReturn, IndexFault, KeyIndex, Ledger, Outcome, PreparedCommand,
     ProposalBuilder, ProposalHeader,
 };
+use tercet_ledger::{conversion, payment};
 use tercet_proto::canonical::{EntryHasher, JournalSettings};
 use tercet_proto::client::{ClientError, Found, Statement};
 use tercet_proto::reason::Reason;
@@ -23,7 +24,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::get_entry_request::By;
 
 /// Noon of the first business date.
-const NOW_S: i64 = 1_767_614_400;
+const START_S: i64 = 1_767_614_400;
 
 /// The index of a ledger that writes no checkpoint.
 struct EmptyIndex;
@@ -42,6 +43,9 @@ struct State {
     ledger: Ledger,
     name: String,
     entries: Vec<v1::StoredEntry>,
+    /// The position of each key in `entries`.
+    positions: HashMap<String, usize>,
+    now_s: i64,
 }
 
 /// See the module's description.
@@ -54,7 +58,7 @@ fn internal(why: impl std::fmt::Debug) -> Refusal {
 impl State {
     fn apply(&mut self, command: &PreparedCommand) -> Result<Outcome, Refusal> {
         let index = self.ledger.applied().map_or(1, |(_, index)| index + 1);
-        let (leader_clock_us, placed) = (NOW_S * 1_000_000, index - 1);
+        let (leader_clock_us, placed) = (self.now_s * 1_000_000, index - 1);
         let header =
             ProposalHeader { leader: 1, leader_clock_us, city_watermark: placed, geo_watermark: placed };
         let mut proposal = ProposalBuilder::new(header);
@@ -72,7 +76,7 @@ impl State {
     }
 
     fn by_key(&self, key: &str) -> Option<&v1::StoredEntry> {
-        self.entries.iter().find(|stored| stored.entry.as_ref().is_some_and(|entry| entry.key == key))
+        self.entries.get(*self.positions.get(key)?)
     }
 
     fn target(&self, entry: &v1::Entry) -> Option<&v1::Entry> {
@@ -114,6 +118,7 @@ impl State {
             {
                 let [content_hash, entry_hash, chain_hash] =
                     [content_hash, entry_hash, chain_hash].map(|it| Bytes::from(it.to_vec()));
+                self.positions.insert(key.clone(), self.entries.len());
                 self.entries.push(v1::StoredEntry {
                     seq,
                     entry: Some(entry),
@@ -152,7 +157,9 @@ impl State {
 
     fn get(&self, by: &By) -> Result<v1::StoredEntry, Refusal> {
         let found = match by {
-            By::Seq(seq) => self.entries.iter().find(|stored| stored.seq == *seq),
+            By::Seq(seq) => {
+                self.entries.binary_search_by_key(seq, |it| it.seq).ok().map(|at| &self.entries[at])
+            }
             By::Key(key) => self.by_key(key),
         };
         let mut stored =
@@ -169,13 +176,65 @@ impl State {
         Ok(stored)
     }
 
+    fn positions(&self, journal: &str, number: u32) -> Result<v1::GetPositionsResponse, Refusal> {
+        let record = self.ledger.session(journal, number)?;
+        let record = record.ok_or_else(|| Refusal::new(Reason::SessionNotFound, "", "no such session"))?;
+        let settlements = self.ledger.settlements(journal, record.session.number)?;
+        let positions = record.positions.iter().map(|row| v1::Position {
+            participant: row.participant.to_string(),
+            currency: String::from_utf8_lossy(&row.currency).into_owned(),
+            debits: row.totals.debits.to_string(),
+            credits: row.totals.credits.to_string(),
+            position: row.totals.balance().to_string(),
+        });
+        Ok(v1::GetPositionsResponse {
+            session: Some(v1::Session { settlements, ..record.session.to_proto() }),
+            positions: positions.collect(),
+            as_of_seq: self.entries.last().map_or(0, |last| last.seq),
+            ..Default::default()
+        })
+    }
+
+    /// Only the lines, without balances. A period without a beginning is its last date.
+    fn statement(&self, request: &v1::GetStatementRequest) -> Statement {
+        let last = self.entries.last().map(|it| &it.accounting_date).filter(|_| request.to_date.is_empty());
+        let to_date = last.unwrap_or(&request.to_date);
+        let period = if request.from_date.is_empty() { to_date } else { &request.from_date }..=to_date;
+        let mut lines = Vec::new();
+        for stored in
+            self.entries.iter().filter(|it| it.refused.is_none() && period.contains(&&it.accounting_date))
+        {
+            let Some(entry) = stored.entry.as_ref().filter(|it| it.kind().moves_balances()) else { continue };
+            for posting in entry.postings.iter().filter(|it| it.account == request.account) {
+                let mut entry = entry.clone();
+                if let Some(hold) = self.target(&entry).filter(|_| entry.kind() == Kind::Post) {
+                    payment::inherit(&mut entry, hold);
+                }
+                lines.push(v1::StatementLine {
+                    seq: stored.seq,
+                    date: stored.accounting_date.clone(),
+                    session: stored.session,
+                    key: entry.key,
+                    kind: entry.kind,
+                    side: posting.side,
+                    amount: posting.amount,
+                    currency: posting.currency.clone(),
+                    references: entry.references,
+                    ..Default::default()
+                });
+            }
+        }
+        Statement { lines, ..Default::default() }
+    }
+
     fn find(&self, request: &v1::FindEntriesRequest) -> Result<Found, Refusal> {
+        let wanted = HashSet::<&String>::from_iter(&request.references);
         let has_reference = |entry: &v1::Entry| {
             let ids =
                 entry.references.iter().flat_map(|ids| [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id]);
             ids.chain([&entry.key])
                 .chain(entry.link.iter().map(|link| &link.key))
-                .any(|it| request.references.contains(it))
+                .any(|it| wanted.contains(it))
         };
         let is_followed = |entry: &v1::Entry| {
             request.follow_holds
@@ -205,6 +264,8 @@ impl Memory {
             ledger: Ledger::new(0, Arc::new(EmptyIndex)),
             name: String::new(),
             entries: Vec::new(),
+            positions: HashMap::new(),
+            now_s: START_S,
         }))
     }
 
@@ -214,6 +275,11 @@ impl Memory {
 
     fn answer<T: Send + 'static>(&self, work: impl FnOnce(&mut State) -> Result<T, Refusal>) -> Reply<'_, T> {
         future::ready(work(&mut self.state()).map_err(ClientError::Refused)).boxed()
+    }
+
+    /// Sets the clock forward.
+    pub(super) fn skip(&self, seconds: i64) {
+        self.state().now_s += seconds;
     }
 
     /// Voids all open holds as a leader does.
@@ -294,10 +360,7 @@ impl Journals for Memory {
     }
 
     fn session<'a>(&'a self, journal: &'a str, number: u32) -> Reply<'a, v1::Session> {
-        self.answer(|state| {
-            let session = state.ledger.session(journal, number)?.map(|record| record.session.to_proto());
-            session.ok_or_else(|| Refusal::new(Reason::SessionNotFound, "", "no such session"))
-        })
+        self.answer(|state| Ok(state.positions(journal, number)?.session.unwrap_or_default()))
     }
 
     fn accounts_page<'a>(
@@ -306,25 +369,48 @@ impl Journals for Memory {
     ) -> Reply<'a, v1::ListAccountsResponse> {
         self.answer(|state| {
             let journal = state.ledger.journal(&request.journal).ok_or_else(|| internal("no journal"))?;
+            let balance = |row: &BalanceRow| v1::Balance {
+                account: row.account.clone(),
+                currency: row.currency.clone(),
+                debits: row.totals.debits.to_string(),
+                credits: row.totals.credits.to_string(),
+                balance: row.totals.balance().to_string(),
+                held_debits: row.held.debits.to_string(),
+                held_credits: row.held.credits.to_string(),
+                available: journal.available(row, u64::MAX).map(|it| it.to_string()).unwrap_or_default(),
+                ..Default::default()
+            };
             let accounts = journal.accounts_after(None).map(|(name, account)| v1::Account {
                 rule: Some(journal.rule_of(name, account)),
+                balances: journal
+                    .balances(Some(name), None, usize::MAX, u64::MAX)
+                    .iter()
+                    .map(balance)
+                    .collect(),
                 declared_seq: account.declared_seq,
-                ..Default::default()
+                changed_seq: account.changed_seq,
             });
-            Ok(v1::ListAccountsResponse { accounts: accounts.collect(), ..Default::default() })
+            Ok(v1::ListAccountsResponse {
+                accounts: accounts.collect(),
+                as_of_seq: journal.head().seq,
+                ..Default::default()
+            })
         })
     }
 
-    fn positions_page<'a>(&'a self, _: &'a v1::GetPositionsRequest) -> Reply<'a, v1::GetPositionsResponse> {
-        self.answer(|_| Err(internal("no sequence reads positions")))
+    fn positions_page<'a>(
+        &'a self,
+        request: &'a v1::GetPositionsRequest,
+    ) -> Reply<'a, v1::GetPositionsResponse> {
+        self.answer(|state| state.positions(&request.journal, request.session))
     }
 
     fn statement<'a>(
         &'a self,
-        _: &'a v1::GetStatementRequest,
+        request: &'a v1::GetStatementRequest,
         _: &'a (dyn Fn() + Sync),
     ) -> Reply<'a, Statement> {
-        self.answer(|_| Err(internal("no sequence reads statements")))
+        self.answer(|state| Ok(state.statement(request)))
     }
 
     fn find_entries<'a>(&'a self, request: &'a v1::FindEntriesRequest) -> Reply<'a, Found> {
@@ -341,6 +427,6 @@ impl Host for Memory {
     fn notify(&self, _: tercet_clearing::Notice, _: &str) {}
 
     fn now_s(&self) -> i64 {
-        NOW_S
+        self.state().now_s
     }
 }
