@@ -96,6 +96,8 @@ impl Account {
 /// The declared accounts of a journal.
 pub(super) struct Accounts {
     by_name: BTreeMap<Box<str>, Account>,
+    /// How many of them have no role.
+    without_role: usize,
     pub(super) default_floors: DefaultFloors,
     /// Their names by number. Number 0 is nobody.
     participants: Vec<Arc<str>>,
@@ -124,6 +126,7 @@ impl Default for Accounts {
     fn default() -> Self {
         Self {
             by_name: BTreeMap::new(),
+            without_role: 0,
             default_floors: DefaultFloors::None,
             participants: vec!["".into()],
             numbers: BTreeMap::new(),
@@ -139,9 +142,9 @@ impl Default for Accounts {
 }
 
 impl Accounts {
-    /// How many accounts are declared.
+    /// How many accounts have been given a role. The others do not count, so a conversion takes none of a journal's room.
     pub(super) fn len(&self) -> usize {
-        self.by_name.len()
+        self.by_name.len() - self.without_role
     }
 
     /// A declared account.
@@ -339,11 +342,19 @@ impl Accounts {
             self.saved.extend(self.value(name));
         }
         self.changed.insert(name.into());
+        self.replace(name, account)
+    }
+
+    fn replace(&mut self, name: &str, account: Option<Account>) -> Option<Account> {
+        let lacks_role = |account: Option<&Account>| account.is_some_and(|it| it.role == Role::Unspecified);
         self.forget_derived(name);
-        match account {
+        self.without_role += usize::from(lacks_role(account.as_ref()));
+        let before = match account {
             Some(account) => self.by_name.insert(name.into(), account),
             None => self.by_name.remove(name),
-        }
+        };
+        self.without_role -= usize::from(lacks_role(before.as_ref()));
+        before
     }
 
     fn forget_derived(&mut self, changed: &str) {
@@ -516,8 +527,7 @@ impl Accounts {
             declared_seq: seqs.0,
             changed_seq: seqs.1,
         };
-        self.forget_derived(rule.account);
-        self.by_name.insert(rule.account.into(), account);
+        self.replace(rule.account, Some(account));
         Ok(())
     }
 }

@@ -346,7 +346,9 @@ impl Journal {
     ) -> Result<Effect<'e>, Refused> {
         // Parsing has made sure of the body.
         let Some(BodyView::Account(rule)) = entry.extras().body else { return Ok(Effect::Book) };
-        if self.accounts.get(rule.account).is_none() && self.account_count() >= self.accounts_max {
+        let gets_role = |known: &Account| known.role() == Role::Unspecified && rule.role != Role::Unspecified;
+        if self.accounts.get(rule.account).is_none_or(gets_role) && self.account_count() >= self.accounts_max
+        {
             return Err(Refused::new(Reason::AccountsFull));
         }
         let is_counted = self.is_counted(rule.account);

@@ -14,7 +14,7 @@ use super::accounts::Account;
 use super::balances::refusal_of_status;
 use super::journal::Journal;
 use crate::floors::is_reserved_by_role;
-use crate::records::{is_own_account, reservation};
+use crate::records::{is_own_account, reservation, without_branch};
 
 impl Journal {
     /// Whether the roles of its accounts keep an entry for clearing operators. Writers post to banks and wallets, pay fees and get them back,
@@ -37,7 +37,7 @@ impl Journal {
     }
 
     /// Whose pool an account is. A TRANSIT account from before the conversion was not declared as one.
-    fn pool_owner(&self, account: &Account) -> Option<&str> {
+    pub(super) fn pool_owner(&self, account: &Account) -> Option<&str> {
         let is_pool = account.role() == Role::Transit
             && self.options.all_rules.is_some_and(|since| account.declared_seq > since.seq);
         Some(self.participant_of(account)).filter(|owner| is_pool && !owner.is_empty())
@@ -54,11 +54,24 @@ impl Journal {
             counted.map(|it| i128::from(it.amount) * if it.side() == Side::Debit { -1 } else { 1 }).sum()
         };
         let is_position = |account: &Account| account.role() == Role::Position;
-        let is_owners = |account: &Account| {
-            is_position(account) && self.participant_of(account) == owner
-                || self.pool_owner(account) == Some(owner)
+        net(&is_position) == 0 && net(&|account| self.is_bank_or_pool_of(account, owner)) == 0
+    }
+
+    /// Whether an account is a POSITION account or a pool of this participant.
+    pub(super) fn is_bank_or_pool_of(&self, account: &Account, owner: &str) -> bool {
+        account.role() == Role::Position && self.participant_of(account) == owner
+            || self.pool_owner(account) == Some(owner)
+    }
+
+    /// Whether a name is that of a participant, of an alias, or of a branch of either. A payment to it would be meant for that bank.
+    fn names_participant(&self, name: &str) -> bool {
+        let is_known = |name: &str| {
+            self.accounts.has_participant(name)
+                || self.accounts.has_participant(&format!("{name}XXX"))
+                || self.accounts.aliases().target(name).is_some()
         };
-        net(&is_position) == 0 && net(&is_owners) == 0
+        let capitals = name.to_ascii_uppercase();
+        [name, &capitals].into_iter().chain(without_branch(&capitals)).any(is_known)
     }
 
     /// Whether an ACCOUNT entry may be about a wallet, so that a writer may send it. This node may not know the account yet.
@@ -100,6 +113,8 @@ impl Journal {
             Some(("role", "declare or change an account that has another role than CUSTOMER"))
         } else if is_own_account(rule.account) || self.accounts.reserved().contains(rule.account) {
             Some(("account", "declare or change a reserved account"))
+        } else if known.is_none() && self.names_participant(rule.account) {
+            Some(("account", "give a wallet the name of a participant"))
         } else if known.is_none() && !rule.participant.is_empty() {
             Some(("participant", "name a participant"))
         } else if rule.limits().any(|limit| limit.floor.is_some_and(|asked| asked < floor(limit.currency))) {

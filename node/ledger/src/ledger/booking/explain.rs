@@ -44,7 +44,7 @@ impl Journal {
                 refusal
             }
             (Reason::Unbalanced, _) => {
-                let message = "it concerns a CUSTOMER account, so its postings to POSITION accounts must net to zero: a bank has to fund what another one gets";
+                let message = "it concerns a CUSTOMER account, so its postings to POSITION accounts must net to zero: a bank has to fund what another one gets. A POST or a return moves the pool together with its bank";
                 Refusal::new(Reason::Unbalanced, "postings", message).because(Cause::WalletUnfunded)
             }
             (Reason::HoldsFull, _) => {

@@ -96,6 +96,18 @@ fn a_journal_without_flags_keeps_its_accounts_and_opens_no_new_one() {
 }
 
 #[test]
+fn a_conversion_takes_none_of_the_room_for_accounts() {
+    play(WITHOUT_FLAGS, |house| {
+        house.expect([(pay("cash", "w1", 50, "CZK"), BOOKED)]);
+        let before = house.replica.ledger.account_count();
+        house.expect([(convert(&[Choice::KeepUnlimited]), BOOKED), (floor("w1", "CZK", Some(0)), BOOKED)]);
+        assert_eq!(house.replica.ledger.account_count(), before);
+        house.expect([(declare("w1", Role::Customer, ""), BOOKED)]);
+        assert_eq!(house.replica.ledger.account_count(), before + 1);
+    });
+}
+
+#[test]
 fn an_account_without_a_floor_keeps_its_ceiling() {
     for (choice, beyond_zero) in [(Choice::ZeroFloors, BEYOND_FLOOR), (Choice::KeepUnlimited, BOOKED)] {
         play(RULES, |house| {

@@ -84,6 +84,58 @@ fn a_part_of_a_wallets_payment_is_funded_too() {
 }
 
 #[test]
+fn a_wallets_payment_is_posted_and_returned_in_both_halves() {
+    for (kind, relation, sign) in [(Kind::Hold, Relation::Posts, 1), (Kind::Payment, Relation::Returns, -1)] {
+        play(RULES, |house| {
+            open(house);
+            let postings = [("w1", -10), ("pool", 9), ("w2", 1), ("B", -9), ("SENDER", 9)];
+            let target = Entry { key: "target".into(), kind: kind.into(), ..moving(&postings) };
+            house.expect([(floor("w1", "CZK", Some(-10)), BOOKED), (target.clone(), BOOKED)]);
+            let content_hash = EntryHasher::of(&target).unwrap().content_hash().to_vec().into();
+            let link = Link { relation: relation.into(), key: target.key.clone(), content_hash };
+            for (amounts, expected) in [
+                (&[("B", -5), ("SENDER", 5)][..], UNFUNDED),
+                (&[("w1", -5), ("pool", 5)], UNFUNDED),
+                (&[("w1", -1), ("pool", 1), ("B", -5), ("SENDER", 5)], UNFUNDED),
+                (&[("w1", -5), ("pool", 5), ("B", -5), ("SENDER", 5)], BOOKED),
+                (&[("w1", -1), ("w2", 1)], BOOKED),
+            ] {
+                let mut part =
+                    moving(&Vec::from_iter(amounts.iter().map(|(name, amount)| (*name, sign * amount))));
+                part.set_kind(if kind == Kind::Hold { Kind::Post } else { Kind::Reversal });
+                let request = house.request(Entry { link: Some(Box::new(link.clone())), ..part });
+                assert_eq!(
+                    send(&mut house.replica, &request, Some(&target)),
+                    expected,
+                    "{kind:?} {amounts:?}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn a_writer_gives_no_wallet_the_name_of_a_bank() {
+    play(RULES, |house| {
+        open(house);
+        house.expect([
+            (declare("position-of-a", Role::Position, "AAAACNBJ"), BOOKED),
+            (declare("alias:102100099996", Role::Internal, "AAAACNBJ"), BOOKED),
+        ]);
+        for (name, expected) in [
+            ("AAAACNBJ", DENIED),
+            ("aaaacnbj", DENIED),
+            ("AAAACNBJXXX", DENIED),
+            ("AAAACNBJ001", DENIED),
+            ("102100099996", DENIED),
+            ("WALLET01", BOOKED),
+        ] {
+            assert_eq!(house.append_as_writer(declare(name, Role::Customer, "")), expected, "{name}");
+        }
+    });
+}
+
+#[test]
 fn a_freeze_stays_when_its_account_becomes_a_wallet() {
     play(JournalRules::default(), |house| {
         let steps = [
