@@ -4,6 +4,7 @@ import base64
 import io
 import json
 import re
+import shlex
 import subprocess
 import zipfile
 
@@ -40,7 +41,7 @@ def first_steps(node, dir):
 
     def follow_advice(code):
         said = run_tercet("import", mark(file), "--sender", A, *where, code=code).stderr
-        commands = [line.replace("--cap 0", "--cap 100") for line in said.splitlines() if line.startswith("  tercet ")]
+        commands = [line.replace("--cap AMOUNT", "--cap 100") for line in said.splitlines() if line.startswith("  tercet ")]
         script = "\n".join(['tercet() { "$0" "$@"; }', *commands])
         subprocess.run(["/bin/sh", "-ec", script, TERCET], env={"TERCET_ENDPOINT": node.endpoint}, capture_output=True, timeout=120, check=True)
         return said, len(commands)
@@ -48,6 +49,8 @@ def first_steps(node, dir):
     file.write_text(f"{HEADER}1,{DAY},{A},{B},CNY,1,Li\n")
     assert follow_advice(3)[1] == 4
     file.write_text(f"{HEADER}1,{DAY},{A},{B},CNY,1,Li\n2,{DAY},{A},{odd},CNY,2,Wu\n3,{DAY},{A},BBBBCNSJ,CNY,4,Ma\n")
+    unchanged = re.search(r"(?m)^  tercet (account declare .*)", run_tercet("import", mark(file), "--sender", A, *where, code=6).stderr)[1]
+    assert "--cap" in run_tercet(*shlex.split(unchanged), "--endpoint", node.endpoint, code=2).stderr
     assert follow_advice(6)[1] == 1
     said, count = follow_advice(6)
     assert count == 0 and f'looks like "{B}"' in said and "1 pending" in said, said

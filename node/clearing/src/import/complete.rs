@@ -12,6 +12,15 @@ const MARKER: &str = ".done";
 /// A file's length, and the seconds and nanoseconds of its inode's last change. Uploads may set the time of modification to any value.
 pub(super) type Stamp = (u64, (i64, i64));
 
+/// Why a file may be incomplete. Each case has the marker's name.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unmarked {
+    #[error("it may still be being written, because there is no {0}")]
+    Missing(String),
+    #[error("it has changed since {0} was made; once it is complete, make that file again")]
+    Outdated(String),
+}
+
 pub(super) fn stamp(path: &Path) -> Option<Stamp> {
     let found = fs::metadata(path).ok()?;
     Some((found.len(), (found.ctime(), found.ctime_nsec())))
@@ -30,21 +39,21 @@ fn is_newer(path: &Path, marker: &Path) -> bool {
     written > (marker.mtime(), marker.mtime_nsec())
 }
 
-/// Checks the marker of a file that has been read since it had the stamp `before`. The error says what is missing.
-pub(super) fn check_marker(path: &Path, before: Option<Stamp>) -> Result<(), String> {
+/// Checks the marker of a file that has been read since it had the stamp `before`.
+pub(super) fn check_marker(path: &Path, before: Option<Stamp>) -> Result<(), Unmarked> {
     let mut marker = path.as_os_str().to_owned();
     marker.push(MARKER);
     let marker = PathBuf::from(marker);
     let name = crate::text::printable(&marker.file_name().unwrap_or_default().to_string_lossy());
     let is_outdated = is_newer(path, &marker);
     match (stamp(&marker), stamp(path)) {
-        (None, _) => Err(format!("it may still be being written, because there is no {name}")),
+        (None, _) => Err(Unmarked::Missing(name)),
         (Some((_, marked)), now @ Some((_, changed)))
             if now == before && changed <= marked && !is_outdated =>
         {
             Ok(())
         }
-        _ => Err(format!("it has changed since {name} was made; once it is complete, make that file again")),
+        _ => Err(Unmarked::Outdated(name)),
     }
 }
 
@@ -66,11 +75,11 @@ mod tests {
             stamp(file)
         };
         let first = write_after(&path, &marker);
-        assert!(check_marker(&path, first).is_err());
+        assert!(matches!(check_marker(&path, first), Err(Unmarked::Missing(_))));
         write_after(&marker, &path);
         assert!(check_marker(&path, first).is_ok());
         let second = write_after(&path, &marker);
-        assert!(check_marker(&path, second).is_err());
+        assert!(matches!(check_marker(&path, second), Err(Unmarked::Outdated(_))));
         write_after(&marker, &path);
         assert!(check_marker(&path, first).is_err() && check_marker(&path, second).is_ok());
     }

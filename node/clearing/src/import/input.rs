@@ -189,7 +189,9 @@ impl Rules {
     fn parts<'f>(&self, file: &'f InputFile) -> Result<Vec<Part<'f>>, Content> {
         let before = self.needs_markers.then(|| complete::stamp(&file.path));
         let bytes = read::load(&file.path)?;
-        let missing = before.and_then(|before| complete::check_marker(&file.path, before).err());
+        let missing = before
+            .and_then(|before| complete::check_marker(&file.path, before).err())
+            .map(|it| it.to_string());
         let parsed = match Form::of(&bytes) {
             _ if self.has_two_readings(file, &bytes) => {
                 Err(Content::Unreadable(TWO_READINGS.to_owned(), None))

@@ -132,9 +132,11 @@ impl Needs {
         if !banks.is_empty() {
             let used =
                 present.currencies.iter().chain(&currencies).rev().max_by_key(|it| self.currencies.get(it));
-            let cap = used.map(|it| format!(" --currency {} --cap 0", it.code_text())).unwrap_or_default();
+            // Pasted as it is, the command fails. With a cap that nobody has chosen, true payments would be rejected.
+            let cap =
+                used.map(|it| format!(" --currency {} --cap AMOUNT", it.code_text())).unwrap_or_default();
             lines.push(
-                "These declare the unknown banks. Check each name, and give each bank its cap: a payment beyond it is rejected for good."
+                "These declare the unknown banks. Check each name, and replace AMOUNT with the bank's cap: a payment beyond it is rejected for good."
                     .to_owned(),
             );
             lines.extend(banks.iter().take(BANKS_SHOWN).map(|bank| declare(bank, "position") + &cap));
@@ -216,7 +218,7 @@ mod tests {
             needs.add_bank(bank);
             let advice = needs.advice(&present);
             let command = word.map(|word| {
-                format!("tercet account declare {word} --journal j --role position --participant {word} --currency CNY --cap 0")
+                format!("tercet account declare {word} --journal j --role position --participant {word} --currency CNY --cap AMOUNT")
             });
             assert_eq!(advice.lines().find_map(|line| line.strip_prefix("  ")), command.as_deref(), "{bank}");
         }
