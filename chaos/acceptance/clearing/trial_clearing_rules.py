@@ -151,7 +151,7 @@ def an_old_forgery_stops_the_operator(house):
         house.run("settle check", who=WRITER, code=EXIT_REFUSED)
         done = house.start(repay("50.00", "R1"))
         assert done.returncode != 0 and WRITER in done.stderr and not house.instructed("repay"), done
-        house.run(repay("50.00", "R1") + f" --reject-record {seq}" + anyway("unusual-step"))
+        house.run(repay("50.00", "R1") + f" --reject-record {seq}" + anyway("unusual-step,suspect-record"))
         house.run("reverse --key settle-1-CNY-step-2-part-1")
         house.run(repay("50.00", "R2"))
         assert house.instructed("repay") == {B: 50_00, C: 50_00}

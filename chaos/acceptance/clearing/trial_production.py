@@ -152,6 +152,44 @@ def steps_in_one_request_are_judged_one_after_the_other(books):
     assert books.refusal("CONDITION_FAILED", second).metadata["retracted"] == first.entries[0].key
 
 
+def the_leader_doubts_a_final(books):
+    with_debt(books.open()).append(payment("more", A, B, 1_00))
+    books.close(2)
+    books.append(prepared(1), prepared(2))
+
+    def final(session, reference):
+        return books.client.ask("PlanSettlement", journal=books.name, session=session, reference=reference).finalise
+
+    assert books.refusal("CONDITION_FAILED", final(2, "R")).metadata["doubt"] == "earlier-unsettled"
+    both = books.request()
+    both.entries.extend([*final(1, "R").entries, *final(2, "R").entries])
+    assert books.refusal("CONDITION_FAILED", both).metadata["doubt"] == "reference-used"
+    books.run(f"account freeze {A}")
+    waive(books, "debtor-frozen", final(1, "R"))
+    books.send(final(1, "R"))
+    books.run(f"account open {A}")
+    books.send(final(2, "S"))
+
+
+def a_fee_hides_no_unfunded_payout(books):
+    books.open().run("account declare fees --role internal --fees")
+    books.run("account declare equity --role internal --unlimited")
+    books.append(payment("fee", A, "fees", 7_00), payment("from-nowhere", "equity", B, 7_00))
+    books.close(1)
+    books.refuses("settle prepare 1 --out rtgs", '7.00 CNY from "equity"')
+    assert books.refusal("CONDITION_FAILED", prepared(1)).metadata["doubt"] == "unfunded"
+
+
+def a_debt_with_two_figures_is_a_doubt(books):
+    with_debt(books.open()).run("settle prepare 1 --out rtgs")
+    books.run(COVER)
+    books.append({**payment("slip", f"claim:{A}", "fund", 5_00), "kind": "ADJUSTMENT"})
+    repay = f"settle repay 1 --currency CNY --defaulter {A} --amount 100.00 --reference R --out rtgs"
+    books.refuses(repay, "--anyway=suspect-record")
+    books.run("reverse --key slip")
+    books.run(repay)
+
+
 def zero_values_give_every_rule(books):
     assert reason_of(lambda: books.create(accounts="FREE")) == "REQUEST_MALFORMED"
     made = books.create()
@@ -428,7 +466,9 @@ class Program:
 
     def finalise(self, override=None):
         if override:
-            assert [risk.doubt for risk in self.books.plan().risks if risk.blocks] == [override]
+            (risk,) = (risk for risk in self.books.plan().risks if risk.blocks)
+            assert risk.doubt == override
+            self.books.append(waiver(risk.waiver_key))
         if (answer := self.books.answer(self.plan.finalise)).HasField("refused"):
             assert answer.refused.reason == "CONDITION_FAILED", answer
             self.plan = self.books.plan()
@@ -469,10 +509,16 @@ def prepared_is_only_in_the_city(cluster, settlers):
     for settler in settlers:
         assert settler.prepare(1, "no-remote-site"), settler.said
         assert len(settler.books.waivers()) == 1
+    books = settlers[0].books
+    raising = {"key": "raise", "kind": "AMENDMENT", "amendment": {"default_class": "GEO"}}
+    assert books.refusal("PLACEMENT_UNREACHABLE", raising).metadata["cause"] == "site-away"
 
 
 STORIES = [
     steps_in_one_request_are_judged_one_after_the_other,
+    the_leader_doubts_a_final,
+    a_fee_hides_no_unfunded_payout,
+    a_debt_with_two_figures_is_a_doubt,
     zero_values_give_every_rule,
     a_journal_without_sessions_schedules_nothing_and_its_class_can_be_raised,
     a_writer_keeps_wallets,

@@ -159,13 +159,14 @@ def one_command(dir):
         assert is_accepted(house, 1)
         (dir / "calendar.toml").write_text(CALENDAR)
         node.says("calendar", "run", str(dir / "calendar.toml"), "--until", f"{DAY} 10:00")
-        anyway = ("--anyway=no-remote-site", "--reason", "the line is down")
-        assert "no-remote-site" in house.tercet("settle", "prepare", 1, code=3)[1]
-        house.tercet("settle", "prepare", 1, *anyway)
+        assert "not at the remote site" in house.tercet("settle", "prepare", 1, "--out", "rtgs")[1] and house.files("rtgs")
         house.tercet("settle", "final", 1, "--reference", "RTGS-1")
         node.says("calendar", "run", str(dir / "calendar.toml"), "--until", f"{DAY} 17:00")
         assert node.client.ask("GetJournal", name="j").business_date == NEXT_DAY
-        house.tercet("deliver", "--out", "out", "--begin", "--class", "city")
+        house.tercet("day", "seal", DAY)
+        house.tercet("deliver", "--out", "out", "--begin", "--class", "geo", "--timeout", "3", code=6)
+        house.tercet("deliver", "--out", "out", "--begin")
+        assert list((house.dir / "out" / B).iterdir())
         assert command(cluster, "policy", "set", "--geo", "required").returncode == 6
         node.says(*way_on.split())
 
@@ -176,7 +177,33 @@ def one_command(dir):
         becomes(cluster, SAFE)
 
 
-STORIES = {story.__name__: story for story in (lost_city, any_node, one_command)}
+def standing_policy(dir):
+    """An adaptive topology lets payments go on, but no instruction. The refusal books nothing, and names the way on."""
+    with Cluster(dir, nodes=SIX_NODES, lines=SIX_REMOTE_LINES, tail='[durability]\ngeo_regime = "adaptive"\ndegrade_after_ms = 500\n') as cluster:
+        house, node = open_house(cluster), cluster["b1"]
+        assert is_accepted(house, 1)
+        cluster.cut_lines(True)
+        house.close(1)
+        head = house.head()
+        way_on = re.search(r"`tercet (policy.*?)`", house.tercet("settle", "prepare", 1, "--out", "rtgs", "--timeout", "3", code=3)[1])[1]
+        assert house.head() == head
+        node.insist(*way_on.split())
+        assert "before" not in house.tercet("settle", "prepare", 1, "--out", "rtgs")[1] and house.files("rtgs")
+
+
+def unknown_policy(dir):
+    """The remote site cannot know of the one command, so its plan must allow for it."""
+    with Cluster(dir, nodes=SIX_NODES, lines=SIX_REMOTE_LINES) as cluster:
+        open_house(cluster)
+        wait_for("c1 has a proof", lambda: "class geo: nothing is missing" in cluster["c1"].says("takeover", "--plan"))
+        cluster.cut_lines(True)
+        cluster["b1"].insist("policy", "set", "--geo", "adaptive", "--site-lost", "west")
+        assert eventually(lambda: cluster["b1"].client.append("j", ["at-risk"]))[0].attestation.degraded
+        cluster.kill(*CITY)
+        assert "ALL LATER ENTRIES ARE if the city has gone on" in cluster["c1"].says("takeover", "--plan")
+
+
+STORIES = {story.__name__: story for story in (lost_city, any_node, one_command, standing_policy, unknown_policy)}
 
 
 @pytest.mark.long

@@ -6,6 +6,7 @@ import shlex
 import pytest
 from kit import EXIT_REFUSED, json_lines, run_tercet, wait_for
 from kit.entries import payment
+from kit.mixed import decide_all
 from kit.recorded import Recorded
 
 
@@ -65,3 +66,25 @@ def trial(dir):
         pay("more", "cash", "wallet", 500)
         assert "LIMIT_EXCEEDED" in pay("again", "overdrawn", "wallet", 1, EXIT_REFUSED)
         assert "ACCOUNT_UNKNOWN" in pay("mistyped", "wallet", "walet", 1, EXIT_REFUSED)
+
+
+@pytest.mark.long
+def trial_a_journal_from_a_recovery_waits_for_its_end(dir):
+    """Salvage creates a journal before it books its accounts. Without them, nobody would be asked about their floors."""
+    with Recorded(dir, "bc9efbb/open_recovery") as cluster:
+        remote = cluster["c1"].start()
+        remote.wait_status()
+
+        def tercet(*words, code=0):
+            return run_tercet(*words, "--endpoint", remote.endpoint, code=code, cwd=dir)
+
+        def unconverted():
+            return [one["journal"] for one in json.loads(tercet("level", "raise", "--dry-run", "--json", code=None).stdout)["unconverted"]]
+
+        remote.insist("journal", "list")
+        decide_all(remote)
+        tercet("journal", "create", "late", "--currency", "CNY", "--business-date", "2026-01-05")
+        assert "waits for its end" in tercet("level", "raise", "--timeout", "3", code=6).stderr
+        assert unconverted() == ["late"]
+        tercet("salvage", "a1", "b1", "--book")
+        wait_for("the conversion", lambda: not unconverted())

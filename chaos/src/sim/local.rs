@@ -26,7 +26,7 @@ pub(super) fn install_assessor(replica: &Arc<Replica>, common: &Common) {
         async move {
             let local = local.ok_or_else(|| Refusal::new(Reason::Recovering, "", "the node was killed"))?;
             let context = Context { journals: &local, host: &local };
-            Box::pin(settle::assess_prepared(context, &journal, &prepared)).await.map_err(refusal_of)
+            Box::pin(settle::assess_stages(context, &journal, &prepared)).await.map_err(refusal_of)
         }
         .boxed()
     }));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Cause;
 use tercet_proto::v1;
 use tercet_proto::v1::DurabilityClass;
 use tercet_proto::v1::append_request::OnRefusal;
@@ -138,6 +139,22 @@ pub(crate) async fn reach_of(client: &dyn Journals, journal: &str, seq: u64) -> 
     }
 }
 
+/// Names the override, if that helps. In a journal of class geo only the policy does, which the node's refusal names.
+async fn with_way_on(client: &dyn Journals, journal: &str, error: ClientError) -> Failure {
+    let may_help = match error.refusal() {
+        Some(told) if told.cause() == Some(Cause::SiteAway) => {
+            client.get_journal(journal).await.is_ok_and(|it| it.default_class() != DurabilityClass::Geo)
+        }
+        Some(told) => told.reason == Reason::PlacementUnreachable,
+        None => false,
+    } || matches!(error, ClientError::Unknown { .. });
+    let mut failure = Failure::from(error);
+    if may_help {
+        failure.message = format!("{}; {WITHOUT_REMOTE_SITE}", failure.message);
+    }
+    failure
+}
+
 /// `last` is the last entry of what `append` sends.
 async fn place<F>(
     client: &dyn Journals,
@@ -163,15 +180,10 @@ where
             _ => in_city,
         }
     } else {
-        append(DurabilityClass::Geo).await.map_err(|error| {
-            let is_unplaced = error.refusal().is_some_and(|told| told.reason == Reason::PlacementUnreachable);
-            let may_be_remote = is_unplaced || matches!(error, ClientError::Unknown { .. });
-            let mut failure = Failure::from(error);
-            if may_be_remote {
-                failure.message = format!("{}; {WITHOUT_REMOTE_SITE}", failure.message);
-            }
-            failure
-        })?
+        match append(DurabilityClass::Geo).await {
+            Ok(receipt) => receipt,
+            Err(error) => return Err(with_way_on(client, journal, error).await),
+        }
     };
     let reach = match &receipt.attestation {
         Some(placed) if placed.alone => Reach::Alone,

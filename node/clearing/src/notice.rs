@@ -72,13 +72,14 @@ notices! {
 
     // Settlement, sessions and days.
     OneSite "one-site" "After a takeover there is no second site, and the takeover's approvers have decided to go on.",
+    SiteLost "site-lost" "An operator has accepted that risk with `policy set --site-lost`, and `health` exits with 1 until the policy is revoked.",
     DoneBefore "done-before" "Nothing is booked again, and each transfer keeps its UETR, by which the central bank knows a copy.",
     InPlan "in-plan" "`PlanSettlement` tells a program of a value date, a cover, or the state of its accounts. The plan's entries allow for it.",
     DebtNotDue "debt-not-due" "The payee's other debt is not overdue. Once it is, the doubt `payee-owes` stops the pay-out.",
     CoverRule "cover-rule" "It names a rule by which a cover or a repayment is shared out. The amounts follow that rule.",
     DebtsBack "debts-back" "A retraction only shows debts that exist. A bank beyond its cap cannot pay until it is within it.",
     RecordIgnored "record-ignored" "The entry is no operator's record, or an operator has rejected it, so no amount rests on it.",
-    RecordUnchecked "record-unchecked" "Amounts follow the records whose postings agree with them. `settle check` fails for what remains open.",
+    RecordUnchecked "record-unchecked" "The record's postings agree with it. `settle check` fails if it is older than the rule that keeps its key for operators, until somebody accepts it.",
     NodeSilent "node-silent" "A majority of the voters has computed the hash that is sealed.",
     CalendarEnding "calendar-ending" "Every step until then is known. Afterwards the command fails, and the date stays open.",
     OwnClockOff "own-clock-off" "The time on which most nodes agree is used.",

@@ -17,6 +17,7 @@
 //! | `correct` | a wrong reference, and a premature FINAL |
 //! | `order` | what a step is told, and what it returns |
 
+mod assess;
 mod books;
 mod check;
 mod claims;
@@ -52,6 +53,7 @@ mod tests;
 mod trust;
 mod waterfall;
 
+pub use self::assess::assess_stages;
 pub use self::check::{Checked, check};
 pub use self::correct::{Corrected, correct};
 pub use self::cover::{Cancelled, CoverOrder, Covered, cover, largest_debtors};
@@ -60,7 +62,7 @@ pub use self::finalise::finalise;
 pub use self::order::{AfterRestore, Decisions, Done, Order};
 pub use self::outline::outline;
 pub use self::plan::Nets;
-pub use self::prepare::{assess_prepared, prepare};
+pub use self::prepare::prepare;
 pub use self::reissue::{ReissueOrder, Reissued, reissue};
 pub use self::repay::{Repaid, RepayOrder, repay};
 pub use self::sources::{Debtor, LargestDebtors};

@@ -854,6 +854,10 @@ pub struct Journal {
     /// The seq of the amendment that has raised its class to GEO. 0: there is none.
     #[prost(uint64, tag = "26")]
     pub geo_from: u64,
+    /// GetJournal only: an operator has declared a site lost, and has not revoked that policy. Until then, settlement, seals and delivery go
+    /// on without the remote site.
+    #[prost(bool, tag = "40")]
+    pub has_emergency_policy: bool,
 }
 /// Nested message and enum types in `Journal`.
 pub mod journal {
@@ -2132,7 +2136,7 @@ pub mod settlement_plan {
         pub net: ::prost::alloc::string::String,
     }
 }
-/// Something that speaks against the next stage of a settlement. The node refuses no FINAL for it, so a program must heed `blocks`.
+/// Something that speaks against the next stage of a settlement. The leader does not see every such risk, so a program must heed `blocks`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettlementRisk {
     #[prost(enumeration = "settlement_risk::Kind", tag = "1")]

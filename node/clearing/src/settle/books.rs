@@ -43,7 +43,7 @@ pub(super) struct Books<'a> {
     pub(super) journal: v1::Journal,
     pub(super) session: v1::Session,
     creation_hash: Hash,
-    positions: Vec<v1::Position>,
+    pub(super) positions: Vec<v1::Position>,
     /// The POSITION accounts by name, each with its participant.
     pub(super) banks: BTreeMap<String, v1::Account>,
     owners: OnceLock<Owners>,

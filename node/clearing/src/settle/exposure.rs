@@ -20,7 +20,6 @@ use super::load;
 use super::plan::Nets;
 use super::record::Record;
 use super::trust::against_author;
-use crate::Notice;
 use crate::amounts::minor_units;
 use crate::failure::Failure;
 use crate::once;
@@ -185,7 +184,7 @@ impl Exposure {
         self.items.sort_by(|one, other| one.participant.cmp(&other.participant));
     }
 
-    /// Takes in what operators have written off on a claim account by hand, and remarks if the account still shows another figure.
+    /// Takes in what operators have written off on a claim account by hand, and adds a risk if the account still shows another figure.
     async fn compare(
         &mut self,
         books: &Books<'_>,
@@ -212,11 +211,9 @@ impl Exposure {
                 "{} shows a debt of {shown}, and the covers and repayments leave {recorded}, which counts",
                 quote(account)
             );
-            self.found.remark(
-                Notice::RecordUnchecked,
-                Cause::SuspectRecord,
-                books.host.advise(&objection(refusal::Cause::DebtDiffers, why)),
-            );
+            let message = books.host.advise(&objection(refusal::Cause::DebtDiffers, why));
+            let case = format!("{account}\0{currency}\0{balance}\0{}", total(&debts));
+            self.found.risks.add_case(Cause::SuspectRecord, message, case);
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Finds pay-outs for which the clearing house gets no money.
 //!
 //! Pay-outs may exceed pay-ins by what the house holds already. That is a deposit, which comes from a TRANSIT account, and what
-//! comes from an INTERNAL account that cannot be overdrawn, such as a refunded fee or returned collateral.
+//! comes from an INTERNAL account that cannot be overdrawn, such as a refunded fee or returned collateral. What banks pay
+//! into an INTERNAL account is owed to that account, and funds no pay-out from another.
 
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -24,7 +25,7 @@ pub(super) async fn of_funding(
     risks: &mut List,
 ) -> Result<(), Failure> {
     let excess: i128 = books.by_participant(currency)?.values().sum();
-    if excess <= 0 {
+    if excess <= 0 && !may_be_masked(books, currency) {
         return Ok(());
     }
     let nets = books
@@ -36,7 +37,8 @@ pub(super) async fn of_funding(
     if payers.is_empty() && nets.values().any(|net| *net < 0) {
         payers = unfunded_payers(books, currency, &nets, uncollected(books, sessions, currency).await?);
     }
-    let unfunded = excess.min(payers.iter().map(|(_, paid)| paid).sum());
+    let kept: i128 = nets.iter().map(|(name, net)| (*net).min(held_for(books, name, currency)).max(0)).sum();
+    let unfunded = (excess + kept).min(payers.iter().map(|(_, paid)| paid).sum());
     if unfunded <= 0 {
         return Ok(());
     }
@@ -47,13 +49,25 @@ pub(super) async fn of_funding(
         format!("{} from {}{alias}", books.money(*paid, currency), quote(account))
     };
     let why = format!(
-        "the pay-outs exceed the pay-ins by {}, and no bank or deposit funds {} of that. It was paid from accounts that belong to no position: {}",
-        books.money(excess, currency),
+        "no bank or deposit funds {} of the pay-outs. It was paid from accounts that belong to no position: {}",
         books.money(unfunded, currency),
         payers.iter().take(ACCOUNTS_SHOWN).map(shown).collect::<Vec<_>>().join("; ")
     );
     risks.add_case(Cause::Unfunded, why, excess.to_string()).amount(books.session.number, currency, unfunded);
     Ok(())
+}
+
+/// What the house owes to an INTERNAL account.
+fn held_for(books: &Books<'_>, name: &str, currency: &str) -> i128 {
+    let balance = books.internal.get(name).filter(|_| !is_own(name)).and_then(|it| balance_of(it, currency));
+    balance.and_then(|it| it.balance.parse().ok()).unwrap_or(0)
+}
+
+/// Whether pay-ins to INTERNAL accounts may hide a pay-out from another account. If not, the session's entries need not be read.
+fn may_be_masked(books: &Books<'_>, currency: &str) -> bool {
+    let is_of_others = |row: &&v1::Position| row.participant.is_empty() && row.currency == currency;
+    books.positions.iter().filter(is_of_others).any(|row| row.debits != "0")
+        && books.internal.keys().any(|name| held_for(books, name, currency) > 0)
 }
 
 /// Whether a posting to this account is the other side of a change in the banks' positions, and no deposit.

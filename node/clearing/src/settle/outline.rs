@@ -192,7 +192,11 @@ async fn of_placement(books: &Books<'_>, currency: &str, record: &Record) -> Res
                 "seq {seq} is not at the remote site, so a takeover could change the settlement of session {} in {currency}",
                 books.session.number
             );
-            found.risks.add(Cause::NotAtRemoteSite, why);
+            if books.journal.has_emergency_policy {
+                found.remark(Notice::SiteLost, Cause::NotAtRemoteSite, why);
+            } else {
+                found.risks.add(Cause::NotAtRemoteSite, why);
+            }
         }
     }
     Ok(found)

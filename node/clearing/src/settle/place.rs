@@ -22,7 +22,7 @@ use super::record::{Record, Step};
 use crate::Notice;
 use crate::context::{Context, Host, Progress, Work};
 use crate::failure::{Failure, FailureKind};
-use crate::geo::{Reach, append_all_geo};
+use crate::geo::{Reach, WITHOUT_REMOTE_SITE, append_all_geo};
 use crate::once;
 use crate::overrides::{Doubt, Finding};
 use crate::records::settlement_key;
@@ -121,6 +121,29 @@ pub(super) async fn may_stay_in_city(books: &Books<'_>, step: &str) -> Result<bo
     Ok(books.overrides.may_stay_in_city(books.client, &books.journal, step.to_owned()).await?)
 }
 
+/// Goes on with a step that is not at the remote site, if an operator has accepted that. `is_booked`: this run may have booked it.
+pub(super) async fn accept_city_only(
+    books: &Books<'_>,
+    step: String,
+    message: String,
+    is_booked: bool,
+) -> Result<(), Failure> {
+    if books.journal.has_emergency_policy {
+        books.host.notify(Notice::SiteLost, &message);
+        return Ok(());
+    }
+    accept(books, &[Finding { message, ..without_remote_site(step) }]).await.map_err(|failure| {
+        if !is_booked {
+            return failure;
+        }
+        let why = format!(
+            "{}; no instruction is written: repeat the command when that site is back; {WITHOUT_REMOTE_SITE}",
+            failure.message
+        );
+        Failure::new(FailureKind::InPart, why)
+    })
+}
+
 /// Appends the request of a step as class geo: files go out for it, so no takeover may lose it.
 async fn place(
     books: &Books<'_>,
@@ -141,10 +164,7 @@ async fn place(
                 "seq {} is booked, but not at the remote site, so a takeover could lose it",
                 receipt.seq
             );
-            let risk = Finding { message, ..without_remote_site(step.to_owned()) };
-            accept(books, &[risk])
-                .await
-                .map_err(|failure| Failure::new(FailureKind::InPart, failure.message))?;
+            accept_city_only(books, step.to_owned(), message, true).await?;
         }
     }
     Ok(())

@@ -8,19 +8,18 @@ use std::collections::BTreeSet;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, refused, stage_in};
 use super::doubts::{of_payouts, of_value_date};
-use super::exposure::{Exposure, Settlement};
+use super::exposure::Exposure;
 use super::findings::{Findings, List, accept, name_step};
 use super::funding::of_funding;
 use super::instructions::{File, Out, instructions};
 use super::load::load;
 use super::order::Order;
-use super::place::{Attempts, Conditions, may_stay_in_city};
+use super::place::{Attempts, Conditions, accept_city_only, may_stay_in_city};
 use super::plan::{Nets, Which, difference};
 use super::record::{Record, Terms};
 use super::restored::add_risk_of_restore;
@@ -32,7 +31,7 @@ use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo, append_geo};
 use crate::once;
-use crate::overrides::{Doubt, Finding, Overrides};
+use crate::overrides::{Doubt, Overrides};
 
 /// The instructions that exist already.
 struct Earlier {
@@ -177,50 +176,6 @@ pub(super) async fn assess(
 
 pub(super) fn step_name(books: &Books<'_>, currency: &str) -> String {
     name_step(books, "PREPARED", currency)
-}
-
-/// The blocking risks of new PREPARED entries, for the leader of a production journal. Each is judged as if those before it were booked.
-pub async fn assess_prepared(
-    context: Context<'_>,
-    journal: &str,
-    entries: &[v1::Entry],
-) -> Result<Vec<Finding>, Failure> {
-    let (mut findings, mut earlier) = (Vec::new(), Vec::<Settlement>::new());
-    for entry in entries {
-        let Some(Body::Settlement(body)) = &entry.body else { continue };
-        let order =
-            Order { journal: journal.to_owned(), session: body.session, dry_run: true, ..Order::default() };
-        let books = &Books::load(context, &order).await?;
-        let currency = &books.currency(Some(&body.currency))?;
-        let mut record = Record::planned(Terms::of(&v1::StoredEntry {
-            entry: Some(entry.clone()),
-            ..Default::default()
-        })?);
-        let nets = books.to_cancel(currency).await?;
-        let mut sessions = books.sessions().await?;
-        let mut exposure = Exposure::load(books, &sessions).await?;
-        for other in &earlier {
-            exposure.add(&books.names, other);
-            if let Some(session) = sessions.iter_mut().find(|it| it.number == other.session.number) {
-                session.settlements.extend(other.record.settlement.clone());
-            }
-        }
-        let mut risks = assess(books, (&sessions, &exposure), (currency, &record, &nets)).await?.risks;
-        add_risk_of_restore(books, &mut risks).await?;
-        findings.extend(risks.by_doubt(&step_name(books, currency)));
-        record.settlement = Some(v1::SessionSettlement {
-            currency: currency.clone(),
-            stage: Stage::Prepared.into(),
-            ..Default::default()
-        });
-        earlier.push(Settlement {
-            session: books.session.clone(),
-            currency: currency.clone(),
-            positions: books.by_participant(currency)?,
-            record,
-        });
-    }
-    Ok(findings)
 }
 
 /// `terms_of` has seen the files that were sent before a restore, or the word that there are none. The leader sees neither.
@@ -386,7 +341,7 @@ async fn place(
         Reach::CityOnly => {
             let risk = format!("so a takeover could reopen session {session} and change its positions");
             let message = format!("PREPARED (seq {seq}) is not at the remote site, {risk}");
-            accept(books, &[Finding { doubt: Doubt::NoRemoteSite, subject: step, message }]).await?;
+            accept_city_only(books, step, message, planned.prepared.is_none()).await?;
         }
     }
     let record = load(books, currency).await?;

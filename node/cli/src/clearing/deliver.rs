@@ -5,14 +5,16 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use serde_json::json;
+use tercet_clearing::Notice;
 use tercet_clearing::deliver::{self, Delivered, Order};
 use tercet_proto::text::quote;
+use tercet_proto::v1::Consistency;
 
 use super::table_args::TableArgs;
 use super::terminal::context;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::{counted, print};
+use crate::common::output::{counted, notify, print};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Class {
@@ -52,9 +54,9 @@ pub(crate) struct DeliverArgs {
     /// Confirms that the banks collect from DIR, and have all files that another outbox has offered. The first run on a folder needs it
     #[arg(long, conflicts_with = "local")]
     begin: bool,
-    /// Which entries are delivered. Without a second site, as from a takeover to the failback, none is geo
-    #[arg(long, value_enum, default_value = "geo")]
-    class: Class,
+    /// Which entries are delivered: geo, or city while `policy set --site-lost` holds. From a takeover to the failback, none is geo
+    #[arg(long, value_enum)]
+    class: Option<Class>,
     /// Files or folders that were imported, for the details that the journal does not keep; may be given several times
     #[arg(long, value_name = "PATH", num_args = 1..)]
     originals: Vec<PathBuf>,
@@ -100,10 +102,21 @@ pub(crate) async fn deliver(args: DeliverArgs) -> Result<(), Failure> {
     if let Some((bank, _)) = args.last_file.iter().find(|(bank, last)| last_files[bank] != *last) {
         return Err(Failure::input(format!("--last-file gives {} two numbers", quote(bank))));
     }
+    let client = args.endpoint.connect()?;
+    let includes_city = match args.class {
+        Some(class) => class == Class::City,
+        None => client.get_journal(&args.journal, Consistency::Linearizable).await?.has_emergency_policy,
+    };
+    if includes_city && args.class.is_none() {
+        notify(
+            Notice::SiteLost,
+            "this delivers also what is not at the remote site, and a takeover may give that up",
+        );
+    }
     let order = Order {
         journal: args.journal.clone(),
         out: args.out.clone(),
-        includes_city: args.class == Class::City,
+        includes_city,
         originals: args.originals,
         table: args.table.options(),
         without_originals: args.without_originals,
@@ -116,7 +129,7 @@ pub(crate) async fn deliver(args: DeliverArgs) -> Result<(), Failure> {
         lock_timeout: args.endpoint.endpoints_and_options()?.1.deadline,
     };
     let Delivered { counts, files, last_seq: seq, waiting, is_recorded, ended } =
-        deliver::deliver(context(&args.endpoint.connect()?), &order).await?;
+        deliver::deliver(context(&client), &order).await?;
     if args.json {
         let told = json!({
             "journal": args.journal, "out": args.out.to_string_lossy(), "payments": counts.payments, "reversals": counts.reversals,

@@ -91,7 +91,7 @@ fn for_cause(cause: Cause, fact: &dyn Fn(&str) -> Option<String>) -> Option<Stri
             seq = fact("seq")?
         ),
         Cause::ReversalsContradict => "give --reject-record for each wrong reversal".into(),
-        Cause::DebtDiffers => "`tercet reverse` undoes a wrong posting".into(),
+        Cause::DebtDiffers => "`tercet reverse` undoes a wrong posting, and an ADJUSTMENT a wrong reversal".into(),
         Cause::RecoveryOpen => "`tercet recovery status` names the next step".into(),
         Cause::HistoryUnknown => "`tercet recovery status` lists them".into(),
         Cause::EntriesUndecided => "--force does that".into(),

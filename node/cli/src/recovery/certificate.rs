@@ -288,8 +288,8 @@ fn degradation(contact: &Contact) -> (&'static str, String, &'static str) {
     match (contact.degraded_since, contact.degrade_after_ms) {
         (0, 0) => (
             "proven",
-            "nothing of class geo is missing".into(),
-            "it was not degraded at the end, and the policy requires the remote site",
+            "nothing of class geo is missing, unless the city has declared this site lost and gone on".into(),
+            "at the last contact it was not degraded, and the policy required the remote site",
         ),
         (0, after_ms) => {
             let after_us = i64::try_from(after_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
@@ -458,7 +458,11 @@ mod tests {
     #[test]
     fn only_what_is_known_of_degradation_is_called_proven() {
         let told = Contact { quorum_us: 2, echoed_us: 3, ..Contact::default() };
-        assert_eq!(said(told, &[])[2].what, "nothing of class geo is missing");
+        assert!(
+            said(told, &[])[2]
+                .what
+                .starts_with("nothing of class geo is missing, unless the city has declared")
+        );
         let degraded = &said(Contact { degraded_since: 7, ..told }, &[])[2];
         assert_eq!(
             (&*degraded.certainty, &*degraded.what),

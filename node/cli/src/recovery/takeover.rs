@@ -194,7 +194,11 @@ fn missing(group: &v1::TakeoverGroup, plan: &v1::TakeoverPlan) -> String {
         (since, ..) if group.unexplained_gap => {
             format!("class geo: what was acknowledged after {} may be missing", utc(since))
         }
-        (_, 0, 0) => "class geo: nothing is missing".to_owned(),
+        (since, 0, 0) => format!(
+            "class geo: nothing is missing that was acknowledged before {}, but ALL LATER ENTRIES ARE if the city has gone on with \
+             `policy set --site-lost`, which this site cannot know",
+            utc(since)
+        ),
         (since, 0, after_ms) => {
             let until =
                 since.saturating_add(i64::try_from(after_ms.saturating_mul(1_000)).unwrap_or(i64::MAX));
@@ -319,7 +323,11 @@ mod tests {
         let told = v1::TakeoverGroup { contact_us: 1_000_000, committed_index: 7, ..Default::default() };
         let adaptive = v1::TakeoverGroup { degrade_after_ms: 2_000, ..told.clone() };
         let rows = [
-            (told.clone(), "", "class geo: nothing is missing; class city"),
+            (
+                told.clone(),
+                "",
+                "before 1970-01-01T00:00:01Z, but ALL LATER ENTRIES ARE if the city has gone on",
+            ),
             (
                 told.clone(),
                 "",

@@ -67,6 +67,10 @@ async fn convert(replica: &Replica, group: &Group, name: &str) -> Result<(), Ref
         return Ok(());
     }
     let Some(choices) = wait_for(|| choices_for(group, name))? else { return Ok(()) };
+    // Nobody has been asked, and the accounts about which somebody would be may still be among the lost entries.
+    if choices.is_empty() && may_be_salvaged(group, name) && replica.is_recovery_open() {
+        return Ok(());
+    }
     let amendment = conversion::amendment(&choices);
     let (key, date) = wait_for(|| free_key_and_date(group, name))?;
     let command = Arc::new(replica.amendment(name, key, date, amendment)?);
@@ -81,6 +85,13 @@ async fn convert(replica: &Replica, group: &Group, name: &str) -> Result<(), Ref
         }
         Ok(Proposed::NotLeader(_) | Proposed::Unknown(_)) | Err(_) => Ok(()),
     }
+}
+
+/// Whether a journal was created after the last takeover or restore, as salvage creates one.
+fn may_be_salvaged(group: &Group, name: &str) -> bool {
+    let ledger = group.state().ledger();
+    let disaster = ledger.epochs().map(|epoch| epoch.index).chain(ledger.reborn_at()).max();
+    disaster.zip(ledger.journal(name)).is_some_and(|(index, journal)| journal.created_index() > index)
 }
 
 fn free_key_and_date(group: &Group, name: &str) -> Result<(String, String), Refusal> {

@@ -12,7 +12,7 @@ use tercet_storage::mutants::Mutant;
 
 use super::Replica;
 
-/// Finds the blocking risks of new PREPARED entries of a journal. That takes the clearing library, which lies above this crate.
+/// Finds the blocking risks of new PREPARED and FINAL entries of a journal. That takes the clearing library, which lies above this crate.
 pub(super) type Assessor =
     Box<dyn Fn(String, Vec<v1::Entry>) -> BoxFuture<'static, Result<Vec<Finding>, Refusal>> + Send + Sync>;
 
@@ -44,12 +44,12 @@ impl Replica {
         !self.open_recovery().is_ok_and(|id| id.is_empty())
     }
 
-    /// Says who assesses settlements. Until then, no production journal is prepared through this node.
+    /// Says who assesses settlements. Until then, no production journal is prepared or settled through this node.
     pub fn assess_with(&self, assessor: Assessor) {
         self.assessor.get_or_init(|| assessor);
     }
 
-    pub(crate) async fn assess_prepared(
+    pub(crate) async fn assess_stages(
         &self,
         journal: &str,
         entries: Vec<v1::Entry>,

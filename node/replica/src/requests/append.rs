@@ -182,6 +182,7 @@ async fn append_checked(
     let checked = async {
         review.check_mixed_steps().map_err(NoReadPoint::Refused)?;
         dates::check(replica, group, request).map_err(NoReadPoint::Refused)?;
+        clearing::check_class_raise(group, request).map_err(NoReadPoint::Refused)?;
         seal::check(replica, group, request).await?;
         doubts::check(replica, group, request).await?;
         clearing::with_payment_rules(request, &admitted.prepared).map_err(NoReadPoint::Refused)

@@ -153,7 +153,8 @@ pub async fn get_journal<W: Forward>(
     let with_delivery = request.with_delivery;
     let show = move |point| {
         let delivery = with_delivery.then(|| show_delivery(&shown, &name)).transpose()?;
-        Ok(v1::Journal { delivery, ..show_journal(&shown, &name, point)? })
+        let has_emergency_policy = shown.has_emergency_policy();
+        Ok(v1::Journal { delivery, has_emergency_policy, ..show_journal(&shown, &name, point)? })
     };
     let asked = Asked { asker, group: &group, journal: Some(&request.name), wanted };
     read_at(replica, asked, show, |to| way.read(to, asker.caller.hops, request)).await

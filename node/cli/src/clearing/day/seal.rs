@@ -171,7 +171,7 @@ impl Sealing<'_> {
         dates.reverse();
         outlook.endings.extend(dates.iter().filter_map(|date| BusinessDate::parse(date)).map(Ending::Seal));
         outlook.effects.extend(dates.iter().map(|date| format!("{date} would be sealed")));
-        let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
+        let journal = self.settings().await?;
         if let Some(first) = dates.first().filter(|_| journal.days() == v1::DaysRule::Sessions) {
             outlook.findings = doubts::of_seal(self.client, self.journal, first.as_str()..=date).await?;
         }
@@ -224,7 +224,7 @@ impl Sealing<'_> {
             Err(ClientError::Refused(refusal)) if refusal.reason == Reason::DayOpen => refusal,
             answer => return answer.map(|_| None).map_err(Failure::from),
         };
-        let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
+        let journal = self.settings().await?;
         // The advice below takes the place of that for its cause.
         refusal.metadata.clear();
         if journal.business_date.as_str() <= date {
@@ -288,9 +288,13 @@ impl Sealing<'_> {
             Reach::CityOnly if self.may_stay_in_city(date).await? => {
                 notify(Notice::Overridden, &format!("{date}: {risk}"))
             }
+            Reach::CityOnly if self.settings().await?.has_emergency_policy => {
+                notify(Notice::SiteLost, &format!("{date}: {risk}"))
+            }
             Reach::CityOnly => {
                 let advice = format!("repeat the command when that site is back; {WITHOUT_REMOTE_SITE}");
-                return Err(Failure::new(Exit::Refused, format!("{risk}; {advice}")));
+                let exit = if receipt.replayed { Exit::Refused } else { Exit::InPart };
+                return Err(Failure::new(exit, format!("{risk}; {advice}")));
             }
         }
         let names = |nodes: Vec<(String, String)>| nodes.into_iter().map(|(name, _)| name).collect();
@@ -313,7 +317,7 @@ impl Sealing<'_> {
         let message = format!("{}: run `tercet verify`", told.collect::<Vec<_>>().join("; "));
         let findings =
             [Finding { doubt: Doubt::HashDiffers, subject: Ending::Seal(date).to_string(), message }];
-        let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
+        let journal = self.settings().await?;
         self.overrides.check(self.client, &journal, &findings).await?;
         self.overrides.record(self.client, &journal, &findings).await?;
         notify(Notice::Overridden, &findings[0].message);
@@ -351,8 +355,12 @@ impl Sealing<'_> {
         Ok(append_geo(self.client, self.journal, &entry, self.may_stay_in_city(date).await?).await?)
     }
 
+    async fn settings(&self) -> Result<v1::Journal, ClientError> {
+        self.client.get_journal(self.journal, Consistency::Linearizable).await
+    }
+
     async fn may_stay_in_city(&self, date: BusinessDate) -> Result<bool, ClientError> {
-        let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
+        let journal = self.settings().await?;
         self.overrides.may_stay_in_city(self.client, &journal, Ending::Seal(date).to_string()).await
     }
 }

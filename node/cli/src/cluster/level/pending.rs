@@ -93,7 +93,7 @@ impl Pending {
     pub(super) fn unfinished(&self) -> Option<Failure> {
         let left = counted(self.surveys.len() as u64, "journal is", "journals are");
         let why = format!(
-            "{left} decided, but not converted yet. `tercet status` shows what hinders the leaders; repeat the command to wait again"
+            "{left} decided, but not converted yet. `tercet status` shows what hinders the leaders, and a journal that was created during a recovery waits for its end; repeat the command to wait again"
         );
         self.obstacle().or_else(|| (!self.surveys.is_empty()).then(|| Failure::new(Exit::InPart, why)))
     }

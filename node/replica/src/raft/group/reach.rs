@@ -43,6 +43,28 @@ impl Group {
         }
     }
 
+    /// Whether an operator has declared a site lost, and has not revoked that policy.
+    #[must_use]
+    pub fn has_emergency_policy(&self) -> bool {
+        self.state.ledger().policies().in_force().is_some_and(|ruling| ruling.policy.is_for_emergency())
+    }
+
+    /// Whether a step that cannot be taken back would reach the remote site, or an operator has accepted that it does not. A standing
+    /// `adaptive` policy is no such word.
+    ///
+    /// # Errors
+    /// PLACEMENT_UNREACHABLE, with what is missing.
+    pub fn ensure_undegraded(&self) -> Result<(), Refusal> {
+        let is_alone = self.state.ledger().is_alone();
+        if is_alone || self.has_emergency_policy() {
+            return Ok(());
+        }
+        let is_degraded = self.regime.borrow().degraded_since.is_some();
+        let lag = is_degraded.then(|| "the remote site has not caught up yet".to_owned());
+        let Some(why) = self.gate.reachable(Class::Geo).err().or(lag) else { return Ok(()) };
+        Err(self.with_way_on(Refusal::new(Reason::PlacementUnreachable, "durability_class", why)))
+    }
+
     /// Adds to PLACEMENT_UNREACHABLE which site is away and how an operator goes on, if only that site is missing. This is the one refusal that
     /// names a command: whoever reads a gateway's log then has stopped payments before them.
     #[must_use]

@@ -14,6 +14,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 
 use crate::ledger::PreparedCommand;
+use crate::placement::Class;
 use crate::raft::group::Group;
 use crate::requests::reader::look_up_in_turn;
 
@@ -23,6 +24,15 @@ const DUPLICATE_OF: &str = "duplicate_of";
 /// Whether it is the amendment that lets holds state their own time-out.
 pub(super) fn permits_own_timeouts(request: &v1::AppendRequest) -> bool {
     matches!(request.entries.first().and_then(|entry| entry.body.as_ref()), Some(Body::Amendment(it)) if it.own_hold_timeouts)
+}
+
+/// Refuses to raise a journal's class while the remote site is away, because that would stop its payments.
+pub(super) fn check_class_raise(group: &Group, request: &v1::AppendRequest) -> Result<(), Refusal> {
+    let raises = matches!(request.entries.first().and_then(|entry| entry.body.as_ref()), Some(Body::Amendment(it)) if it.default_class() == v1::DurabilityClass::Geo);
+    if raises && group.classes_of(&request.journal).current() == Class::City {
+        group.ensure_undegraded()?;
+    }
+    Ok(())
 }
 
 /// An amendment for unique references includes the payment rules. Other commands stay as they are.

@@ -38,21 +38,21 @@ pub(super) fn ensure_waivers_have_reasons(request: &v1::AppendRequest) -> Result
     Err(Refusal::new(Reason::KindInvalid, format!("entries[{at}]"), why))
 }
 
-fn prepared_by(entry: &v1::Entry) -> Option<&v1::Settlement> {
+/// The body of a PREPARED or a FINAL.
+fn stage_of(entry: &v1::Entry) -> Option<&v1::Settlement> {
     match &entry.body {
-        Some(Body::Settlement(body)) if body.stage() == Stage::Prepared => Some(body),
+        Some(Body::Settlement(body)) if matches!(body.stage(), Stage::Prepared | Stage::Final) => Some(body),
         _ => None,
     }
 }
 
-/// Passes every request that neither ends nor prepares anything, and every request to an older journal, in which no waiver counts.
+/// Passes every request that neither ends nor settles anything, and every request to an older journal, in which no waiver counts.
 pub(super) async fn check(
     replica: &Replica,
     group: &Arc<Group>,
     request: &v1::AppendRequest,
 ) -> Result<(), NoReadPoint> {
-    if !request.entries.iter().any(|entry| Ending::by_entry(entry).is_some() || prepared_by(entry).is_some())
-    {
+    if !request.entries.iter().any(|entry| Ending::by_entry(entry).is_some() || stage_of(entry).is_some()) {
         return Ok(());
     }
     // A new leader may not have applied all that its predecessor has acknowledged.
@@ -63,10 +63,7 @@ pub(super) async fn check(
     if !group.state().ledger().journal(&request.journal).is_some_and(Journal::is_production) {
         return Ok(());
     }
-    Check { replica, group, journal: &request.journal }
-        .run(&request.entries)
-        .await
-        .map_err(NoReadPoint::Refused)
+    Check { replica, group, journal: &request.journal }.run(request).await.map_err(NoReadPoint::Refused)
 }
 
 struct Check<'a> {
@@ -76,30 +73,44 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    async fn run(&self, entries: &[v1::Entry]) -> Result<(), Refusal> {
-        let steps = wait_for(|| self.new_steps(entries))?;
+    async fn run(&self, request: &v1::AppendRequest) -> Result<(), Refusal> {
+        let steps = wait_for(|| self.new_steps(&request.entries))?;
+        let leaves_house = |step: &v1::Entry| {
+            step.kind() == Kind::DaySeal || stage_of(step).is_some_and(|it| it.stage() == Stage::Prepared)
+        };
+        if request.durability_class() == v1::DurabilityClass::Geo && steps.iter().any(leaves_house) {
+            wait_for(|| self.group.ensure_undegraded())?;
+        }
         // An ending is alone in its request.
         let findings = match steps.first().map(Ending::by_entry) {
             None => return Ok(()),
             Some(Some(ending)) => wait_for(|| self.findings(ending))?,
-            Some(None) => self.replica.assess_prepared(self.journal, steps).await?,
+            Some(None) => self.replica.assess_stages(self.journal, steps).await?,
         };
         wait_for(|| findings.iter().try_for_each(|finding| self.ensure_waived(finding)))
     }
 
-    /// The entries that may still end or prepare something.
+    /// The entries that may still end, prepare or settle something. Of a FINAL, that is the first.
     fn new_steps(&self, entries: &[v1::Entry]) -> Result<Vec<v1::Entry>, Refusal> {
         let mut steps = Vec::new();
         for entry in entries {
             let ledger = self.group.state().ledger();
-            let is_due = match (Ending::by_entry(entry), prepared_by(entry)) {
+            let is_due = match (Ending::by_entry(entry), stage_of(entry)) {
                 (Some(ending), _) => {
                     ledger.journal(self.journal).is_some_and(|journal| !journal.has_passed(ending))
                 }
-                (_, Some(body)) => ledger
-                    .settlements(self.journal, body.session)?
-                    .iter()
-                    .all(|it| it.currency != body.currency),
+                (_, Some(body)) => {
+                    let is_same =
+                        |it: &&v1::Settlement| it.session == body.session && it.currency == body.currency;
+                    let planned =
+                        steps.iter().rev().filter_map(stage_of).find(is_same).map(v1::Settlement::stage);
+                    let stages = ledger.settlements(self.journal, body.session)?;
+                    let booked = stages
+                        .iter()
+                        .find(|it| it.currency == body.currency)
+                        .map(v1::SessionSettlement::stage);
+                    planned.or(booked) == (body.stage() == Stage::Final).then_some(Stage::Prepared)
+                }
                 _ => false,
             };
             if is_due && ledger.locate_key(self.journal, &entry.key)?.is_none() {

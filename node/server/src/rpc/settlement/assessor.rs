@@ -1,4 +1,4 @@
-//! Finds the blocking risks of a PREPARED for the leader of a production journal.
+//! Finds the blocking risks of a PREPARED or a FINAL for the leader of a production journal.
 //!
 //! A large session may take longer than one attempt of the append. So the work goes on by itself, and the next attempt waits for it.
 //!
@@ -85,7 +85,7 @@ impl Assessor {
                 let asker = Asker { caller: Caller::default(), connection: None };
                 let local = Local { node: &node, asker };
                 let context = Context { journals: &local, host: &local };
-                settle::assess_prepared(context, &assessed.journal, &assessed.entries).await
+                settle::assess_stages(context, &assessed.journal, &assessed.entries).await
             };
             job.result.send_replace(Some(off_the_workers(&ASSESSMENTS, assessing.boxed()).await));
         }
