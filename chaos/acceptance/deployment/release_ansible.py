@@ -23,6 +23,12 @@ tercet takeover --confirm $hash --ask takeover --reason "the city has no power" 
 tercet approval sign takeover --certs certs/ops.2 && tercet approval sign takeover --certs certs/ops.3 &&
 tercet takeover --confirm $hash --approved takeover --sig takeover.ops.2.sig --sig takeover.ops.3.sig 2>&1 || true
 """
+WRITE_OFF = """
+. ./env
+tercet recovery write-off {0} --reason "nothing was paid" --ask write-off
+tercet approval sign write-off --certs certs/ops.2 && tercet approval sign write-off --certs certs/ops.3
+tercet recovery write-off {0} --reason "nothing was paid" --approved write-off --sig write-off.ops.2.sig --sig write-off.ops.3.sig
+"""
 RESTORE = """
 tercet restore plan --from /var/lib/tercet-backup --key-file old/safe/safe.key --topology topology.toml --out plan.json
 for node in {}; do
@@ -37,6 +43,10 @@ SOON = "-e tercet_spare_seconds=3"
 def check_targets(ops, names):
     wanted = {f"{name}:7301" for name in names}
     wait_for(f"Prometheus scrapes {names}", lambda: {one["metric"]["instance"] for one in query(ops, "up == 1")} == wanted, patience=120, pause=2)
+
+
+def check_health(ops):
+    ops.sh(". ./env; for attempt in $(seq 60); do tercet health > /dev/null && exit; sleep 1; done; tercet health")
 
 
 def check_keys(machines, said):
@@ -127,6 +137,9 @@ def fail_back(ops, nodes):
         node.sh(f"test -f /var/lib/tercet/{name}.epoch-1/NODE; test ! -e /run/tercet-rejoin; systemctl is-enabled tercet@{name}")
     assert "the city votes again" in ops.sh(f". ./env\n{failback.strip()} 2>&1")
     assert voters(ops) == set(nodes)
+    (history,) = json.loads(tercet(ops, "status --json"))["unsalvaged"]
+    ops.sh(WRITE_OFF.format(history["id"]))
+    check_health(ops)
 
 
 def refuse(ops, nodes):
@@ -187,7 +200,7 @@ def exchange_zone(dir, ops, nodes):
     play_twice(ops, f"deploy.yml {PAUSE_GEO}")
     assert voters(ops) == set(nodes)
     check_targets(ops, nodes)
-    wait_for("payments are safe", lambda: tercet(ops, "health > /dev/null && echo safe || true") == "safe\n", pause=1)
+    check_health(ops)
     warnings = [node["status"].get("warnings") for node in json.loads(tercet(ops, "status --json"))["nodes"]]
     assert not any(warnings), warnings
 
