@@ -34,7 +34,7 @@ Day = namedtuple("Day", "magic journal date previous booked refused rows entries
 Entry = namedtuple("Entry", "hash seq time session booked kind key postings references body link")  # The link is the other entry's content hash.
 Posting = namedtuple("Posting", "side currency amount account")
 Row = namedtuple("Row", "account currency participant opening debits credits closing lines")  # A line: its entry's offset, its place, its amount.
-Pack = namedtuple("Pack", "hash day date rows entries digits house sealed_at holds")  # By the seq of each POST, its hold's content; None in version 1.
+Pack = namedtuple("Pack", "hash day date rows entries digits house sealed_at holds version")  # By each POST's seq, its hold's content; None in version 1.
 
 def check(holds: object, what: str) -> None:
     if not holds:
@@ -87,14 +87,14 @@ def read_rows(data: bytes, day: Day) -> dict[tuple[str, str], Row]:
 
 def verify_pack(folder: Path) -> Pack:
     version = (summary := read_json(folder / "day.json"))["pack_version"]
-    check(version in (1, 2), f"the pack has version {version!r}; this script reads 1 and 2. Nothing was checked: a later version needs a later script")
+    check(version in (1, 2, 3), f"the pack has version {version!r}; this script reads 1 to 3. Nothing was checked: a later version needs a later script")
     record, creation, balances, entries = ((folder / f"{name}.bin").read_bytes() for name in ("day", "journal", "balances", "entries"))
     day, name, currencies = Day(*RECORD.unpack_from(record)), creation[31 : 31 + creation[30]].decode(), creation[32 + creation[30] :]
     sessions, rows = list(struct.unpack(f"<{day.session_count}I", record[RECORD.size :])), read_rows(balances, day)
     check(day.magic == b"TCD\1" and sha256(creation) == day.journal, "journal.bin is not the creation record of day.bin")
     check(0 < day.first <= day.cutoff <= day.frozen and sessions == sorted(set(sessions)), "day.bin is malformed")
     chain, leaves, booked, file = day.before, [], 0, Bytes(entries)
-    moved, positions, has_holds = Counter[tuple[str, str, int]](), Counter[tuple[int, str, str, int]](), version == 2
+    moved, positions, has_holds = Counter[tuple[str, str, int]](), Counter[tuple[int, str, str, int]](), version >= 2
     holds_file, holds = Bytes((folder / "holds.bin").read_bytes() if has_holds else b""), dict[int, bytes]()
     for seq in range(day.first, day.frozen + 1):
         offset, entry = file.tell(), parse_entry(file.counted(4), file.counted())
@@ -124,10 +124,10 @@ def verify_pack(folder: Path) -> Pack:
     due = {"journal": name, "date": iso_date(day.date), "day_hash": sha256(record), "previous_day_hash": day.previous, "journal_hash": day.journal}
     due |= {"sessions": sessions, "booked": day.booked, "refused": day.refused, "rows": day.rows, "entries_root": day.entries}
     due |= {"balances_root": day.balances, "first_seq": day.first, "cutoff_seq": day.cutoff, "frozen_seq": day.frozen, "chain_before": day.before}
-    due |= {"chain_after": day.after, "pack_version": 2 if has_holds else 1, "clearing_house": str(house), "currencies": digits}
+    due |= {"chain_after": day.after, "pack_version": int(version), "clearing_house": str(house), "currencies": digits}
     check(is_same(summary, due), "day.json does not say what day.bin says")
     sealed_at = verify_seal(folder / "seal.json", record, day, entry.time)
-    pack = Pack(sha256(record), day, iso_date(day.date), rows, file, digits, house, sealed_at, holds if has_holds else None)
+    pack = Pack(sha256(record), day, iso_date(day.date), rows, file, digits, house, sealed_at, holds if has_holds else None, version)
     verify_files(folder, pack, positions)
     return pack
 
@@ -238,7 +238,8 @@ def camt_entry(pack: Pack, row: Row, entry: Entry, place: int, posting: Posting,
     amount, own, ids = xml_amount(pack, row, posting.amount, posting.side == DEBIT), text("AcctSvcrRef", f"{entry.seq}-{place}"), entry.references.get
     is_uuid = re.fullmatch("[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", ids(UETR, ""))
     references = text("MsgId", ids(MESSAGE)) + own + text("InstrId", ids(INSTRUCTION)) + text("EndToEndId", ids(END_TO_END))
-    references += text("UETR", is_uuid and is_uuid[0]) + text("TxId", ids(TRANSACTION)) + text("ClrSysRef", ids(CLEARING_SYSTEM))
+    clearing_reference = str(entry.seq) if pack.version >= 3 and entry.kind != SETTLEMENT else ids(CLEARING_SYSTEM)
+    references += text("UETR", is_uuid and is_uuid[0]) + text("TxId", ids(TRANSACTION)) + text("ClrSysRef", clearing_reference)
     party = other and tag("RltdPties/CdtrAcct" if posting.side == DEBIT else "RltdPties/DbtrAcct", named("Id/Othr/Id", other, 34))
     details = tag("Refs", references) + amount + party + text("RltdDts/AccptncDtTm", iso_time(entry.time)) + text("AddtlTxInf", entry.key)
     is_retracted = entry.kind == SETTLEMENT and entry.body[7] == RETRACTED

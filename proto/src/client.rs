@@ -308,9 +308,16 @@ impl Client {
             account: account.to_owned(),
             consistency: 0,
         };
-        let call = Call::read(Some(journal), Prefer::for_consistency(v1::Consistency::Linearizable));
-        self.run(call, request, |channel, request| async move { ledger(channel).get_account(request).await })
-            .await
+        self.get_account(request).await
+    }
+
+    /// A declared account, with the consistency that the request asks for.
+    pub async fn get_account(&self, request: v1::GetAccountRequest) -> Result<v1::Account, ClientError> {
+        let call = Call::read(Some(&request.journal), Prefer::for_consistency(request.consistency()));
+        self.run(call, request.clone(), |channel, request| async move {
+            ledger(channel).get_account(request).await
+        })
+        .await
     }
 
     /// All declared accounts of a journal, or of one participant, sorted by name.

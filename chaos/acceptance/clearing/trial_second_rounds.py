@@ -125,8 +125,8 @@ def later_pack(node, dir):
     j.tercet("day", "seal", DAY, "--close-late", *anyway("unsettled"))
     pack = j.dir / "pack"
     [made] = j.rows("pack", "make", DAY, "--out", pack)
-    assert made["pack_version"] == 2 and j.rows("pack", "make", DAY, "--out", pack) == [made]
-    (pack / "day.json").write_text('{"pack_version": 3}')
+    assert made["pack_version"] == 3 and j.rows("pack", "make", DAY, "--out", pack) == [made]
+    (pack / "day.json").write_text('{"pack_version": 4}')
     (pack / "day.bin").unlink()
     for verifier in ([TERCET, "pack", "verify"], [sys.executable, SCRIPT]):
         assert "a later version needs" in finished([*verifier, pack, "--expect", made["day_hash"]], 5).stderr

@@ -83,13 +83,13 @@ def real_orders(dir: Path) -> None:
     table: list[list[Any]] = [["Aufträge"], [], [name.upper() for name in HEADER] + ["Gebühr"]]
     table += [[id, "05.01.2026", "NORTH", to, german(amount), "czk", "Größe; groß"] for id, to, amount in orders]
     table += [["Summe", "", "", "", german(total), "", ""]]
-    assert rows(saved(dir / "german.csv", table, "cp1252", ";")) == clean
+    assert rows(saved(dir / "german.csv", table, "cp1252", ";"), "--encoding", "cp1252") == clean
 
     table = [["付款清单"], ["编号", "date", "from", "收款行", "amount", "currency"]]
     table += [[f"\t{id}", "2026年1月5日", "NORTH", f"{to}\u3000", f"{amount:,}", "CZK"] for id, to, amount in orders]
     for encoding, separator in [("gb18030", ","), ("utf-16", "\t")]:
         file = saved(dir / f"chinese-{encoding}.csv", table, encoding, separator)
-        assert rows(file, "--column", "id=编号", "--column", "to=收款行") == clean
+        assert rows(file, "--column", "id=编号", "--column", "to=收款行", "--encoding", "gb18030") == clean
 
     table = [["Orders"], [], HEADER] + [[int(id), DAY, "NORTH", to, float(amount), "CZK"] for id, to, amount in orders]
     assert rows(workbook(dir / "orders.xlsx", [*table, ["Total", None, None, None, "=SUM(E4:E6474)"]])) == clean
@@ -102,6 +102,7 @@ def ambiguities(dir: Path) -> None:
         (2, "Müller", ["--encoding", "windows-1252"], "Müller"),
         (1, "1/5/2026", ["--date-format", "dmy"], "2026-05-01"),
         (1, "1/5/2026", ["--date-format", "MM/DD/YYYY"], "2026-01-05"),
+        (1, "2026-01-05T23:30:00Z", ["--time-zone", "Asia/Shanghai"], "2026-01-06"),
         (4, "1.200", ["--decimal-point"], "120"),
         (4, "1.200", ["--decimal-comma"], "120000"),
     ]:

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::figures::now_us;
 use crate::load::Content;
+use crate::load::purposes::Purposes;
 use crate::reader::Problem;
 use crate::route::View;
 
@@ -28,6 +29,7 @@ const UNSEEN: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) content: Content,
+    pub(crate) purposes: Purposes,
     pub(crate) at_us: i64,
     /// The node whose own copy it is. None: the read was linearizable.
     pub(crate) local: Option<String>,
@@ -50,11 +52,13 @@ impl Known {
         }
     }
 
-    fn learn(&mut self, answer: Result<(Content, Option<String>), Problem>) {
+    fn learn(&mut self, answer: Result<(Content, Purposes, Option<String>), Problem>) {
         match answer {
-            Ok((content, local)) => {
-                *self =
-                    Self { read: Some(Arc::new(Read { content, at_us: now_us(), local })), problem: None };
+            Ok((content, purposes, local)) => {
+                *self = Self {
+                    read: Some(Arc::new(Read { content, purposes, at_us: now_us(), local })),
+                    problem: None,
+                };
             }
             Err(problem) => {
                 self.read.take_if(|_| !problem.may_pass());
@@ -89,7 +93,7 @@ impl Cache {
         load: impl FnOnce(Option<Arc<Read>>) -> F,
     ) -> Known
     where
-        F: Future<Output = Result<(Content, Option<String>), Problem>> + Send + 'static,
+        F: Future<Output = Result<(Content, Purposes, Option<String>), Problem>> + Send + 'static,
     {
         let mut known = self.begin(view, is_refresh, load);
         let _ = timeout(WAIT, async { while known.changed().await.is_ok() {} }).await;
@@ -103,7 +107,7 @@ impl Cache {
         load: impl FnOnce(Option<Arc<Read>>) -> F,
     ) -> watch::Receiver<Known>
     where
-        F: Future<Output = Result<(Content, Option<String>), Problem>> + Send + 'static,
+        F: Future<Output = Result<(Content, Purposes, Option<String>), Problem>> + Send + 'static,
     {
         let (mut slots, now) = (self.slots.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
         slots.retain(|known, slot| now - slot.seen < UNSEEN || is_refresh && known == view);
@@ -157,7 +161,7 @@ mod tests {
             loads.fetch_add(1, Ordering::Relaxed);
             async move {
                 sleep(Duration::from_millis(ms)).await;
-                problem.map_or(Ok((Content::Positions(None), None)), Err)
+                problem.map_or(Ok((Content::Positions(None), Purposes::default(), None)), Err)
             }
         };
         cache.get(view, is_refresh, load).await

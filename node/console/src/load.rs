@@ -6,6 +6,7 @@ pub(crate) mod drills;
 pub(crate) mod holds;
 pub(crate) mod journals;
 pub(crate) mod positions;
+pub(crate) mod purposes;
 pub(crate) mod search;
 
 use std::time::Duration;

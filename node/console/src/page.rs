@@ -192,16 +192,16 @@ fn content(context: &Context<'_>, read: &Read) -> Markup {
     match &read.content {
         Content::Drills(all) => drills::screen(context.lang, all),
         Content::Journals(cards) => journals::cards(context, cards),
-        Content::Entries(journal, entries) => journals::entries(context, journal, entries),
-        Content::Span(journal, span) => journals::span(context, journal, span),
+        Content::Entries(journal, entries) => journals::entries(context, journal, entries, &read.purposes),
+        Content::Span(journal, span) => journals::span(context, journal, span, &read.purposes),
         Content::Accounts(journal, page) => books::accounts(context, journal, page),
         Content::Days(journal, days) => books::days(context, journal, days),
         Content::Statement(journal, statement) => books::statement(context, journal, statement),
         Content::Entry(entry) => html! {
             (journals::heading(context, &entry.journal))
-            (voucher::voucher(context.lang, entry))
+            (voucher::voucher(context.lang, entry, &read.purposes))
         },
-        Content::Search(found) => search::screen(context, found),
+        Content::Search(found) => search::screen(context, found, &read.purposes),
         Content::Positions(read) => positions::screen(context, read.as_deref()),
     }
 }

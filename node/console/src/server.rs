@@ -15,6 +15,7 @@ use axum::response::Response;
 use crate::cache::{Cache, Known};
 use crate::figures::now_us;
 use crate::load::drills::Reports;
+use crate::load::purposes::Purposes;
 use crate::load::{Sources, load};
 use crate::page::{self, Context};
 use crate::route::{Query, View};
@@ -153,7 +154,12 @@ impl Server {
                 is_refresh,
             };
             let content = Box::pin(load(&asked, &sources)).await?;
-            Ok((content, reader.and_then(|reader| reader.local)))
+            let kept = before.as_ref().filter(|_| is_refresh).map(|read| &read.purposes);
+            let purposes = match &reader {
+                Some(reader) => Box::pin(Purposes::read(reader, &content, kept)).await,
+                None => Purposes::default(),
+            };
+            Ok((content, purposes, reader.and_then(|reader| reader.local)))
         };
         self.cache.get(view, is_refresh, loading).await
     }

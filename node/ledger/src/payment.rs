@@ -6,6 +6,7 @@
 //! | fee | a credit to an account that is declared to collect fees, or what stays in an account that belongs to no bank |
 //! | payee | any other bank that is credited |
 //! | payer | a bank that is debited, unless it is a payee whose debit does not exceed the fees |
+//! | amount | what the payees get: without fees, and without the leg that moves the same money between other accounts |
 //! | name | what a payer moves money under only once: the UETR of a payment, or the own id of a return together with its payment |
 //!
 //! Invariants: a fee never changes who pays whom; the order and the size of postings never tell a fee from a payee; names never change,
@@ -172,6 +173,27 @@ impl<'a> Parties<'a> {
         Self::new(entry.postings.iter().map(view), owner)
     }
 
+    /// The payees whose credits are the payment. Where no bank is paid, these are neither accounts that collect fees, nor those that
+    /// pass everything on.
+    pub fn receivers(&self) -> Vec<Party<'a>> {
+        let is_receiver = |payee: &&Party<'_>| {
+            let passed_on = self.other_sources.iter().filter(|source| source.account == payee.account);
+            payee.purpose != Purpose::Fees && total(passed_on, payee.currency) < payee.amount
+        };
+        let receivers = Vec::from_iter(self.payees.iter().filter(is_receiver).copied());
+        if receivers.is_empty() { self.payees.clone() } else { receivers }
+    }
+
+    /// The amount of the payment in each currency.
+    pub fn amount(&self) -> BTreeMap<[u8; 3], i128> {
+        let mut sums = BTreeMap::new();
+        for Party { currency, amount, .. } in self.receivers() {
+            let sum: &mut i128 = sums.entry(currency).or_default();
+            *sum = sum.saturating_add_unsigned(amount);
+        }
+        sums
+    }
+
     /// Whether the entry credits only accounts that are declared to collect fees.
     pub fn is_fee(&self) -> bool {
         !self.payees.is_empty() && self.payees.iter().all(|payee| payee.purpose == Purpose::Fees)
@@ -234,6 +256,12 @@ impl<'a> Parties<'a> {
         }
         sha256(&bytes)
     }
+}
+
+/// Whether it depends on what its accounts are for, who pays how much to whom in an entry.
+pub fn is_compound(entry: &v1::Entry) -> bool {
+    entry.postings.len() > 2
+        && matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Post | Kind::Reversal)
 }
 
 /// The bank of some parties, if they have exactly one.

@@ -34,6 +34,8 @@ pub const IMPORT_REJECTED: &str = "import-rejected";
 pub const CALENDAR: &str = "calendar";
 /// The `instruction_id` of a DAY_SEAL whose date's pack shows each POST with the references of its hold.
 pub const PACK_WITH_HOLDS: &str = "pack-2";
+/// The `instruction_id` of a DAY_SEAL whose date's pack also has the seq as each `ClrSysRef`.
+pub const PACK_WITH_SEQS: &str = "pack-3";
 
 /// The key of the amendment with which a production journal is created.
 pub const PRODUCTION: &str = "tercet-production";

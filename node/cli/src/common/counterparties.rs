@@ -4,7 +4,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tercet_clearing::house::house_name;
 use tercet_clearing::participants::Banks;
 use tercet_clearing::records::FeeAccounts;
-use tercet_ledger::payment::{Party, only_bank};
+use tercet_ledger::payment::{Parties, Party, Purpose, is_compound, only_bank};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -38,6 +38,28 @@ pub(crate) async fn banks_with_fees(client: &Client, journal: &str) -> Result<Op
         .filter(|rule| rule.role() != v1::account_rule::Role::Unspecified)
         .for_each(|rule| fees.observe(&rule.account));
     Ok((!fees.is_empty()).then(|| Banks::new(&accounts, house_name(&accounts))))
+}
+
+/// The banks of a journal. They are read only if [`parties`] needs them for one of these entries.
+pub(crate) async fn banks_for(
+    client: &Client,
+    journal: &str,
+    entries: &[v1::StoredEntry],
+) -> Result<Banks, ClientError> {
+    if !entries.iter().flat_map(|stored| &stored.entry).any(is_compound) {
+        return Ok(Banks::default());
+    }
+    let accounts = client.accounts(journal, None).await?;
+    Ok(Banks::new(&accounts, house_name(&accounts)))
+}
+
+/// Who pays whom in an entry of any kind.
+pub(crate) fn parties<'a>(entry: &'a v1::Entry, banks: &'a Banks) -> Parties<'a> {
+    if is_compound(entry) {
+        banks.parties(entry)
+    } else {
+        Parties::of_entry(entry, |account| (account, Purpose::Other))
+    }
 }
 
 /// Whether a line is part of a payment, and has no counterparty.

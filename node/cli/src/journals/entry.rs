@@ -1,14 +1,12 @@
 //! `tercet entry`: one entry by its key or seq, with what has become of it.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use tercet_clearing::holds::{booked_as, fate_of, fill, hold_of};
+use tercet_ledger::payment::Parties;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::fate::State;
-use tercet_proto::v1::posting::Side;
 
 use crate::common::books::EntryName;
 use crate::common::books::digits_of;
@@ -102,7 +100,7 @@ fn describe(stored: &v1::StoredEntry, journal: &v1::Journal) -> Result<String, F
         ("instruction id", references.instruction_id),
         ("end-to-end id", references.end_to_end_id),
         ("transaction id", references.transaction_id),
-        ("clearing ref", references.clearing_system_reference),
+        ("sender's ClrSysRef", references.clearing_system_reference),
         ("UETR", references.uetr),
         ("link", link.unwrap_or_default()),
         ("body", body.map(|body| json_of(&body, "Entry")).transpose()?.unwrap_or_default()),
@@ -138,13 +136,10 @@ pub(crate) fn describe_fate(fate: &v1::Fate) -> String {
     if fate.partly_posted() { format!("{state}, after a part of it had been posted") } else { state }
 }
 
-/// The sum of the debits in each currency.
-pub(crate) fn debited(postings: &[v1::Posting], journal: &v1::Journal) -> String {
-    let mut sums = BTreeMap::<&str, i128>::new();
-    for debit in postings.iter().filter(|posting| posting.side() == Side::Debit) {
-        *sums.entry(&debit.currency).or_default() += i128::from(debit.amount);
-    }
-    Vec::from_iter(sums.iter().map(|(currency, sum)| amount_of(*sum, currency, journal))).join(", ")
+/// The amount of a payment in each currency.
+pub(crate) fn amount_paid(parties: &Parties<'_>, journal: &v1::Journal) -> String {
+    let shown = |(code, sum): ([u8; 3], i128)| amount_of(sum, &String::from_utf8_lossy(&code), journal);
+    Vec::from_iter(parties.amount().into_iter().map(shown)).join(", ")
 }
 
 /// A posting's amount. One in a currency that the journal does not know can only be given in minor units.

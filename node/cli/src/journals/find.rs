@@ -8,6 +8,8 @@ use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tercet_clearing::holds::{booked_as, fate_of, linked_key, linking_to};
+use tercet_clearing::participants::Banks;
+use tercet_ledger::payment::Purpose;
 use tercet_proto::client::{Client, ClientError, Found, Progress};
 use tercet_proto::limits::{MAX_FIND_REFERENCES, UETR_BYTES};
 use tercet_proto::reason::Reason;
@@ -19,12 +21,12 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 
 use crate::common::connect::EndpointArgs;
-use crate::common::counterparties::banks_with_fees;
+use crate::common::counterparties::{banks_for, parties};
 use crate::common::exit::Failure;
 use crate::common::frozen::{check_period, describe_period, json_array, json_of, progress};
 use crate::common::once::{self, is_refused_as, parse_date};
 use crate::common::output::{Column, counted, print, table};
-use crate::journals::entry::{date_of, debited, describe_fate, result_of};
+use crate::journals::entry::{amount_paid, date_of, describe_fate, result_of};
 
 const LOOKUPS_IN_FLIGHT: usize = 32;
 
@@ -94,7 +96,8 @@ pub(crate) async fn find(args: FindArgs) -> Result<(), Failure> {
         return print(&format!("no entry found in {searched}; --from and --to choose other dates"));
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-    print(&entries_table(&client, &found.entries, &journal).await?)?;
+    let banks = banks_for(&client, &args.journal, &found.entries).await?;
+    print(&entries_table(&found.entries, &journal, &banks))?;
     for (seq, fate) in found.entries.iter().filter_map(|stored| Some((stored.seq, stored.fate.as_ref()?))) {
         print(&format!("the hold with seq {seq} is {}", describe_fate(fate)))?;
     }
@@ -179,18 +182,8 @@ fn missing<'a>(references: &'a [String], found: &[v1::StoredEntry]) -> Vec<&'a S
     references.iter().filter(|one| !spellings(one).any(|spelling| present.contains(&spelling))).collect()
 }
 
-/// An entry that links to a hold among them is shown with the references of that hold. Fees are left out of `from` and `to`.
-pub(crate) async fn entries_table(
-    client: &Client,
-    entries: &[v1::StoredEntry],
-    journal: &v1::Journal,
-) -> Result<String, ClientError> {
-    let may_have_fee = |entry: &v1::Entry| {
-        entry.postings.len() > 2
-            && matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Post | Kind::Reversal)
-    };
-    let needs_banks = entries.iter().flat_map(|stored| &stored.entry).any(may_have_fee);
-    let banks = if needs_banks { banks_with_fees(client, &journal.name).await? } else { None };
+/// An entry that links to a hold among them is shown with the references of that hold. Fees are left out of `from`, `to` and the amount.
+pub(crate) fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal, banks: &Banks) -> String {
     let mut columns = vec![Column::Number("seq")];
     columns.extend(["date", "kind", "result", "from", "to"].map(Column::Text));
     columns.push(Column::Number("amount"));
@@ -200,16 +193,14 @@ pub(crate) async fn entries_table(
         holds.filter_map(|hold| Some((hold.key.as_str(), hold.references.as_ref()?))).collect();
     let row = |stored: &v1::StoredEntry| {
         let entry = stored.entry.clone().unwrap_or_default();
-        let on = |side| entry.postings.iter().filter(move |posting| posting.side() == side);
-        let [from, to]: [BTreeSet<&str>; 2] = match banks.as_ref().filter(|_| may_have_fee(&entry)) {
-            Some(banks) => {
-                let parties = banks.parties(&entry);
-                [parties.payers, parties.payees].map(|side| side.iter().map(|party| party.account).collect())
-            }
-            None => {
-                [Side::Debit, Side::Credit].map(|side| on(side).map(|one| one.account.as_str()).collect())
-            }
+        let parties = parties(&entry, banks);
+        let debits = entry.postings.iter().filter(|posting| posting.side() == Side::Debit);
+        let from: BTreeSet<&str> = if parties.payers.iter().all(|payer| payer.purpose == Purpose::Bank) {
+            parties.payers.iter().map(|payer| payer.account).collect()
+        } else {
+            debits.map(|posting| posting.account.as_str()).collect()
         };
+        let to = parties.receivers().iter().map(|payee| payee.account).collect();
         let accounts = |names: BTreeSet<&str>| match Vec::from_iter(names)[..] {
             [] => String::new(),
             [only] => only.to_owned(),
@@ -226,14 +217,14 @@ pub(crate) async fn entries_table(
             result_of(stored),
             accounts(from),
             accounts(to),
-            debited(&entry.postings, journal),
+            amount_paid(&parties, journal),
             references.end_to_end_id,
             references.transaction_id,
             references.uetr,
             entry.key.clone(),
         ]
     };
-    Ok(table(&columns, &entries.iter().map(row).collect::<Vec<_>>()))
+    table(&columns, &entries.iter().map(row).collect::<Vec<_>>())
 }
 
 #[cfg(test)]

@@ -21,13 +21,14 @@ use tercet_proto::v1::{Consistency, Link};
 use crate::common::anyway::AnywayArgs;
 use crate::common::books::digits_of;
 use crate::common::connect::EndpointArgs;
+use crate::common::counterparties::banks_for;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{json_array, json_of};
 use crate::common::listing::{print_json, print_table};
 use crate::common::once::{self, append, append_named, is_refused_as, show};
 use crate::common::output::{Column, hex, notify, print, printable, table, utc, warn_if_odd};
 use crate::journals::doubts::ensure_overridden;
-use crate::journals::entry::{debited, describe_fate};
+use crate::journals::entry::{amount_paid, describe_fate};
 use crate::journals::find::entries_table;
 use crate::money::format_amount;
 
@@ -290,6 +291,13 @@ async fn show_hold(args: ShowArgs) -> Result<(), Failure> {
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     let held = stored.entry.clone().unwrap_or_default();
+    let banks = banks_for(&client, &args.journal, std::slice::from_ref(&stored)).await?;
+    let amount = |postings: &[v1::Posting]| {
+        amount_paid(
+            &banks.parties(&v1::Entry { postings: postings.to_vec(), ..Default::default() }),
+            &journal,
+        )
+    };
     let end = history.entries.iter().find(|end| end.seq == history.fate.by_seq);
     let own_timeout = match &held.body {
         Some(v1::entry::Body::Hold(terms)) => Some(format!("{}s", terms.timeout_seconds)),
@@ -298,16 +306,12 @@ async fn show_hold(args: ShowArgs) -> Result<(), Failure> {
     let facts = [
         ("hold", Some(held.key)),
         ("state", Some(describe_fate(&history.fate))),
-        ("reserved", Some(debited(&held.postings, &journal))),
+        ("reserved", Some(amount(&held.postings))),
         (
             "posted",
-            Some(if history.posted.is_empty() {
-                "nothing".to_owned()
-            } else {
-                debited(&history.posted, &journal)
-            }),
+            Some(if history.posted.is_empty() { "nothing".to_owned() } else { amount(&history.posted) }),
         ),
-        ("left", open.as_ref().map(|open| debited(&open.postings, &journal))),
+        ("left", open.as_ref().map(|open| amount(&open.postings))),
         ("placed at", Some(time_text(stored.recorded_at_us))),
         ("expires on", Some(held.expires_on).filter(|date| !date.is_empty())),
         ("time-out", own_timeout),
@@ -317,7 +321,7 @@ async fn show_hold(args: ShowArgs) -> Result<(), Failure> {
     let lines =
         facts.into_iter().filter_map(|(name, value)| Some(format!("{name:<12}{}\n", printable(&value?))));
     let entries = [vec![stored], history.entries].concat();
-    let entries = entries_table(&client, &entries, &journal).await?;
+    let entries = entries_table(&entries, &journal, &banks);
     print(&format!("{}\n{entries}", String::from_iter(lines)))?;
     explain_suspension(open.as_slice())
 }

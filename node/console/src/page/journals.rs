@@ -10,6 +10,7 @@ use super::Context;
 use super::parts::{badge, button_to, columns, command, fact, notice, text};
 use crate::figures::{amount, moment};
 use crate::load::journals::{BadSpan, Card, Cards, Span};
+use crate::load::purposes::Purposes;
 use crate::reader::{has_sessions, head, is_systems};
 use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
@@ -87,7 +88,12 @@ pub(super) fn heading(&Context { lang, view, .. }: &Context<'_>, journal: &v1::J
     }
 }
 
-pub(super) fn entries(context: &Context<'_>, journal: &v1::Journal, entries: &[v1::StoredEntry]) -> Markup {
+pub(super) fn entries(
+    context: &Context<'_>,
+    journal: &v1::Journal,
+    entries: &[v1::StoredEntry],
+    purposes: &Purposes,
+) -> Markup {
     let lang = context.lang;
     let is_paused = matches!(context.view, View::Entries { to, .. } if *to > 0);
     let until = |to| View::Entries { journal: journal.name.clone(), to };
@@ -109,7 +115,7 @@ pub(super) fn entries(context: &Context<'_>, journal: &v1::Journal, entries: &[v
             }
             div #entries data-region {
                 @if entries.is_empty() { p .muted { (lang.t("This journal has no entry yet.", "该账簿暂无分录。")) } }
-                @else { (table(lang, journal, entries, 0)) }
+                @else { (table(lang, journal, entries, 0, purposes)) }
             }
             a .button href=(by_time.href(lang)) { (lang.t("By time", "按时间查询")) } " "
             @if oldest > 1 { a .button href=(until(oldest - 1).href(lang)) { (lang.t("Older", "更早")) } }
@@ -118,7 +124,12 @@ pub(super) fn entries(context: &Context<'_>, journal: &v1::Journal, entries: &[v
 }
 
 /// The entries of a span of time, the newest first. The form stays if its times are wrong.
-pub(super) fn span(context: &Context<'_>, journal: &v1::Journal, span: &Result<Span, BadSpan>) -> Markup {
+pub(super) fn span(
+    context: &Context<'_>,
+    journal: &v1::Journal,
+    span: &Result<Span, BadSpan>,
+    purposes: &Purposes,
+) -> Markup {
     let lang = context.lang;
     let View::Span { since, until, .. } = context.view else { return html! {} };
     let older =
@@ -152,7 +163,7 @@ pub(super) fn span(context: &Context<'_>, journal: &v1::Journal, span: &Result<S
                     Ok(Span { entries, count, .. }) => {
                         @let count = crate::figures::entries(lang, *count);
                         h2 { (say!(lang, "{count} in this time, the newest first", "该时段内共 {count}，最新的在前")) }
-                        (table(lang, journal, entries, 0))
+                        (table(lang, journal, entries, 0, purposes))
                     }
                 }
             }
@@ -162,7 +173,13 @@ pub(super) fn span(context: &Context<'_>, journal: &v1::Journal, span: &Result<S
 }
 
 /// Entries as "payer → payee, amount". The one with seq `chosen` stands out.
-pub(super) fn table(lang: Lang, journal: &v1::Journal, entries: &[v1::StoredEntry], chosen: u64) -> Markup {
+pub(super) fn table(
+    lang: Lang,
+    journal: &v1::Journal,
+    entries: &[v1::StoredEntry],
+    chosen: u64,
+    purposes: &Purposes,
+) -> Markup {
     let names = [
         lang.t("Seq", "序号"),
         lang.t("Time", "时间"),
@@ -186,7 +203,8 @@ pub(super) fn table(lang: Lang, journal: &v1::Journal, entries: &[v1::StoredEntr
                             " " (badge(Tone::Bad, &say!(lang, "Refused: {why}", "已拒绝：{why}")))
                         }
                     }
-                    td .num { @for (currency, sum) in sums(entry, Side::Debit) {
+                    td .num { @for (code, sum) in purposes.amount(&journal.name, entry).unwrap_or_default() {
+                        @let currency = &*String::from_utf8_lossy(&code);
                         span .amount { (amount(lang, journal, sum, currency)) " " small { (text(currency)) } }
                     } }
                 }

@@ -8,6 +8,7 @@ use super::Context;
 use super::journals::table;
 use super::parts::{notice, problem, text};
 use super::voucher::voucher;
+use crate::load::purposes::Purposes;
 use crate::load::search::{Found, Search, seq_in};
 use crate::reader::head;
 use crate::route::View;
@@ -16,7 +17,11 @@ use crate::words::{Lang, Tone, say};
 /// Of journals that are named in a list.
 const NAMED: usize = 8;
 
-pub(super) fn screen(&Context { lang, view, .. }: &Context<'_>, search: &Search) -> Markup {
+pub(super) fn screen(
+    &Context { lang, view, .. }: &Context<'_>,
+    search: &Search,
+    purposes: &Purposes,
+) -> Markup {
     let View::Search { text: asked, journal: scope, from } = view else { return html! {} };
     let asked = asked.trim();
     let all = |is_meant: &dyn Fn(&Found) -> bool| {
@@ -73,13 +78,13 @@ pub(super) fn screen(&Context { lang, view, .. }: &Context<'_>, search: &Search)
                 } }
             } }
         }
-        @if let Some(meant) = &search.voucher { (voucher(lang, meant)) }
+        @if let Some(meant) = &search.voucher { (voucher(lang, meant, purposes)) }
         @for found in &with_hits {
             @let is_in_trail = |seq| search.voucher.iter().flat_map(|meant| &meant.trail).any(|one| one.seq == seq);
             @if !found.entries.iter().all(|one| is_in_trail(one.seq)) {
                 section .card data-region {
                     h2 { (lang.t("Found in ", "匹配的分录：")) (found.journal.name) }
-                    (table(lang, &found.journal, &found.entries, 0))
+                    (table(lang, &found.journal, &found.entries, 0, purposes))
                 }
             }
         }

@@ -122,7 +122,10 @@ fn shows(cluster: &Cluster, history: &History, view: &View, known: &Known, texts
 }
 
 fn read(content: Content) -> Known {
-    Known { read: Some(Arc::new(Read { content, at_us: NOW, local: None })), problem: None }
+    Known {
+        read: Some(Arc::new(Read { content, purposes: Default::default(), at_us: NOW, local: None })),
+        problem: None,
+    }
 }
 
 #[track_caller]
@@ -941,6 +944,7 @@ fn data_that_is_missing_local_or_old_says_so() {
     {
         let read = Read {
             content: Content::Entries(journal(), vec![payment(1)]),
+            purposes: Default::default(),
             at_us: NOW - age * SECOND,
             local: Some("c1".into()),
         };

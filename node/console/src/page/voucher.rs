@@ -12,6 +12,7 @@ use super::journals::{summary, sums, table};
 use super::parts::{badge, fact, notice, problem, text};
 use crate::figures::{amount, duration, exact_moment, hex, moment, ms_between, total};
 use crate::load::holds::Deadline;
+use crate::load::purposes::Purposes;
 use crate::load::search::Voucher;
 use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
@@ -19,7 +20,7 @@ use crate::words::{Lang, Tone, reasons, say};
 /// Of a payload, so many bytes are shown.
 const PAYLOAD_BYTES: usize = 4_096;
 
-pub(super) fn voucher(lang: Lang, voucher: &Voucher) -> Markup {
+pub(super) fn voucher(lang: Lang, voucher: &Voucher, purposes: &Purposes) -> Markup {
     let Voucher { journal, stored, .. } = voucher;
     let Some(entry) = &stored.entry else { return html! {} };
     html! {
@@ -46,7 +47,7 @@ pub(super) fn voucher(lang: Lang, voucher: &Voucher) -> Markup {
             (facts(lang, voucher, entry))
             (folded(lang, stored, entry))
         }
-        (trail(lang, voucher))
+        (trail(lang, voucher, purposes))
     }
 }
 
@@ -222,7 +223,7 @@ fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Markup {
         (lang.t("Transaction id", "交易标识"), references.transaction_id),
         (lang.t("Instruction id", "指令标识"), references.instruction_id),
         (lang.t("Message id", "报文标识"), references.message_id),
-        (lang.t("Clearing reference", "清算系统参考号"), references.clearing_system_reference),
+        (lang.t("Sender's ClrSysRef", "发送方填写的 ClrSysRef"), references.clearing_system_reference),
     ];
     html! {
         dl .grid {
@@ -256,11 +257,15 @@ fn folded(lang: Lang, stored: &v1::StoredEntry, entry: &v1::Entry) -> Markup {
     }
 }
 
-fn trail(lang: Lang, Voucher { journal, stored, trail, searched, .. }: &Voucher) -> Markup {
+fn trail(
+    lang: Lang,
+    Voucher { journal, stored, trail, searched, .. }: &Voucher,
+    purposes: &Purposes,
+) -> Markup {
     html! {
         section #trail.card data-region {
             h2 { (lang.t("Trail", "关联分录")) }
-            @if trail.len() > 1 { (table(lang, journal, trail, stored.seq)) }
+            @if trail.len() > 1 { (table(lang, journal, trail, stored.seq, purposes)) }
             @match searched {
                 None => { p .muted { (lang.t("Looking for linked entries…", "正在查找关联分录…")) } }
                 Some(Ok(searched)) => {

@@ -125,6 +125,16 @@ fn encodings_and_line_ends_change_nothing() {
 }
 
 #[test]
+fn a_given_encoding_holds_only_for_a_file_that_states_none() {
+    let given = "windows-1252".parse().ok();
+    let undeclared = encoding_rs::WINDOWS_1252.encode(PAYMENT).0.into_owned();
+    assert!(read_xml(undeclared.clone()).unwrap_err().to_string().contains("--encoding"));
+    for bytes in [undeclared, declared("UTF-8").into(), format!("\u{feff}{PAYMENT}").into()] {
+        assert_eq!(row(&read_xml_in(bytes, given).unwrap()[0].transaction(0).unwrap()), PAYMENT_ROW);
+    }
+}
+
+#[test]
 fn spellings_change_no_value() {
     let decoy = r#"<IntrBkSttlmAmt Ccy="USD">9</IntrBkSttlmAmt><PmtId><TxId>X</TxId></PmtId>"#.to_owned()
         + &agent("InstgAgt", "<BICFI>ZZZZUS33</BICFI>");
@@ -272,7 +282,7 @@ fn an_entry_is_split_only_into_details_with_their_own_amounts() {
     let [first, second] = &message.reports[..] else { panic!("{:?}", message.reports) };
     assert_eq!([&first.account, &first.name, &first.currency, &second.account], ["A", "N", "EUR", "DE1"]);
     assert_eq!((first.transactions.clone(), second.transactions.clone()), (0..3, 3..4));
-    assert_eq!([first.from, first.to].map(|date| date.unwrap().number()), [20_260_105, 20_260_106]);
+    assert_eq!([first.from, first.to].map(|date| date.unwrap().written.number()), [20_260_105, 20_260_106]);
     let balance = &first.balances[0];
     assert_eq!(
         (&*balance.code, &*balance.amount_text, balance.direction),

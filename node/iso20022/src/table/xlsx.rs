@@ -123,9 +123,9 @@ impl<'a> Workbook<'a> {
                     Value::Uncalculated
                 }
                 DataRef::SharedString(text) => Value::Text(Cow::Borrowed(text)),
-                DataRef::String(text) | DataRef::DateTimeIso(text) | DataRef::DurationIso(text) => {
-                    Value::Text(text.into())
-                }
+                // A workbook has no zones: a spreadsheet shows such a cell as it is written.
+                DataRef::DateTimeIso(text) => Value::Text(text.trim_end_matches('Z').to_owned().into()),
+                DataRef::String(text) | DataRef::DurationIso(text) => Value::Text(text.into()),
                 DataRef::Float(value) if value.is_finite() => {
                     Value::Number { value, width, epoch, is_formula }
                 }

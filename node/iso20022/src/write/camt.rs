@@ -2,6 +2,8 @@
 //!
 //! Invariant: one booked posting is one `Ntry`, on a line of its own, with the references by which a bank finds it in its own books.
 
+use std::borrow::Cow;
+
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
@@ -61,8 +63,31 @@ pub fn is_reversal(line: &v1::StatementLine) -> bool {
         || line.settlement.as_ref().is_some_and(|one| one.stage() == Stage::Retracted)
 }
 
+/// What a line has as its `ClrSysRef`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClearingReference {
+    /// The seq, as in answers and deliveries. A settlement is in neither, and has none.
+    Seq,
+    /// What the entry's sender has written there, as in packs of versions 1 and 2.
+    OfSender,
+}
+
+impl ClearingReference {
+    fn text(self, line: &v1::StatementLine) -> Cow<'_, str> {
+        if self == Self::Seq && line.kind() != Kind::Settlement {
+            return line.seq.to_string().into();
+        }
+        line.references.as_ref().map_or("", |ids| &ids.clearing_system_reference).into()
+    }
+}
+
 /// `AcctSvcrRef` is the seq and the posting's place, as in `17-0`, and `AddtlTxInf` is the entry's key.
-pub(super) fn entry(xml: &mut Xml, line: &v1::StatementLine, digits: u32) -> Result<(), WriteError> {
+pub(super) fn entry(
+    xml: &mut Xml,
+    line: &v1::StatementLine,
+    digits: u32,
+    reference: ClearingReference,
+) -> Result<(), WriteError> {
     let (amount, is_debit) = (line.amount.unsigned_abs().into(), line.side() == Side::Debit);
     let place = format!("{}-{}", line.seq, line.posting);
     xml.open("Ntry").amount("Amt", amount, &line.currency, digits)?.text("CdtDbtInd", direction(is_debit), 4);
@@ -81,7 +106,7 @@ pub(super) fn entry(xml: &mut Xml, line: &v1::StatementLine, digits: u32) -> Res
     );
     xml.text("InstrId", &ids.instruction_id, 35).text("EndToEndId", &ids.end_to_end_id, 35);
     xml.uetr("UETR", &ids.uetr).text("TxId", &ids.transaction_id, 35);
-    xml.text("ClrSysRef", &ids.clearing_system_reference, 35).close("Refs");
+    xml.text("ClrSysRef", &reference.text(line), 35).close("Refs");
     xml.amount("Amt", amount, &line.currency, digits)?.text("CdtDbtInd", direction(is_debit), 4);
     if !line.counterparty.is_empty() {
         let path = if is_debit { "RltdPties/CdtrAcct" } else { "RltdPties/DbtrAcct" };

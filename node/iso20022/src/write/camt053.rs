@@ -11,7 +11,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
 use super::WriteError;
-use super::camt::{self, Account};
+use super::camt::{self, Account, ClearingReference};
 use super::xml::{Definition, Heading, Xml};
 
 const DEFINITION: Definition = Definition { name: "camt.053.001.08", root: "BkToCstmrStmt" };
@@ -47,6 +47,7 @@ pub struct Statement {
     account: String,
     currency: String,
     digits: u32,
+    reference: ClearingReference,
     /// What the lines still have to add.
     missing: i128,
     xml: Xml,
@@ -81,9 +82,16 @@ impl Statement {
             account: name,
             currency,
             digits: account.digits,
+            reference: ClearingReference::Seq,
             missing: closing.amount - opening.amount,
             xml,
         })
+    }
+
+    /// Chooses the `ClrSysRef` of its lines, which is the seq otherwise.
+    #[must_use]
+    pub fn with_reference(self, reference: ClearingReference) -> Self {
+        Self { reference, ..self }
     }
 
     /// Writes an `Ntry`. The line's `balance` is not used.
@@ -96,7 +104,7 @@ impl Statement {
         }
         let amount = i128::from(line.amount);
         self.missing -= if line.side() == Side::Debit { -amount } else { amount };
-        camt::entry(&mut self.xml, line, self.digits)?;
+        camt::entry(&mut self.xml, line, self.digits, self.reference)?;
         self.xml.write_to(out)
     }
 
@@ -125,11 +133,16 @@ mod tests {
         let account = Account { name: "<b>", owner: "", currency: "CNY", digits: 2 };
         let on = |amount| Balance { date: "2026-01-05", amount };
         let line = v1::StatementLine {
+            seq: 7,
             date: "2026-01-05".into(),
             side: Side::Debit.into(),
             amount: debit,
             currency: "CNY".into(),
-            references: Some(v1::References { transaction_id: "T1".into(), ..Default::default() }),
+            references: Some(v1::References {
+                transaction_id: "T1".into(),
+                clearing_system_reference: "OWN".into(),
+                ..Default::default()
+            }),
             ..Default::default()
         };
         let mut out = Vec::new();
@@ -148,7 +161,7 @@ mod tests {
             "OPBD</Cd></CdOrPrtry></Tp><Amt Ccy=\"CNY\">1.00</Amt><CdtDbtInd>CRDT<",
             "CLBD</Cd></CdOrPrtry></Tp><Amt Ccy=\"CNY\">0.50</Amt><CdtDbtInd>DBIT<",
             "<Ntry><Amt Ccy=\"CNY\">1.50</Amt><CdtDbtInd>DBIT<",
-            "<TxId>T1</TxId>",
+            "<TxId>T1</TxId><ClrSysRef>7<",
             "<Id>&lt;b&gt;</Id>",
             "</Ntry>\n    </Stmt>\n  </BkToCstmrStmt>\n</Document>\n",
         ] {

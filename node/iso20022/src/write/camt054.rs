@@ -5,7 +5,7 @@ use std::io::Write;
 use tercet_proto::v1;
 
 use super::WriteError;
-use super::camt::{self, Account};
+use super::camt::{self, Account, ClearingReference};
 use super::xml::{Definition, Heading};
 
 const DEFINITION: Definition = Definition { name: "camt.054.001.08", root: "BkToCstmrDbtCdtNtfctn" };
@@ -37,7 +37,7 @@ pub fn write(
         account.open(&mut xml, "Ntfctn", heading)?;
         account.write(&mut xml, heading.from);
         for line in lines {
-            camt::entry(&mut xml, line, account.digits)?;
+            camt::entry(&mut xml, line, account.digits, ClearingReference::Seq)?;
         }
         xml.text("AddtlNtfctnInf", remark, 500).close("Ntfctn").write_to(out)?;
     }

@@ -141,3 +141,21 @@ fn money_that_passes_through_another_account_is_no_fee() {
         assert_eq!(only_bank(&parties(&entry).payers), Some("A"), "{entry:?}");
     }
 }
+
+#[test]
+fn the_amount_is_what_the_payees_get() {
+    for (postings, expected) in [
+        ("A-50 B+50", 50),
+        ("A-51 B+50 fees+1", 50),
+        ("A-50 B+50 B-1 fees+1", 50),
+        ("A-1 fees+1", 1),
+        ("A-80 B+50 C+30", 80),
+        ("wallet-50 pool+50 A-50 B+50", 50),
+        ("B-50 A+50 pool-50 wallet+50", 50),
+        ("wallet-51 pool+51 pool-51 other+50 fees+1", 50),
+        ("wallet-50 other+50 other-1 fees+1", 50),
+        ("wallet-50 wallet+50", 50),
+    ] {
+        assert_eq!(parties(&entry(postings)).amount(), [(*b"CNY", expected)].into(), "{postings}");
+    }
+}

@@ -31,7 +31,7 @@ use tercet_clearing::ends::close_entry;
 use tercet_clearing::geo::{Reach, WITHOUT_REMOTE_SITE, append_geo};
 use tercet_clearing::overrides::{Doubt, Finding, Overrides};
 use tercet_ledger::doubts::Ending;
-use tercet_ledger::records::PACK_WITH_HOLDS;
+use tercet_ledger::records::PACK_WITH_SEQS;
 
 /// How long the remaining nodes may take once a majority agrees, in seconds.
 const DEFAULT_WAIT: u64 = 10;
@@ -331,7 +331,7 @@ impl Sealing<'_> {
         let body = Some(Body::DaySeal(Box::new(seal.to_proto())));
         let entry = if seal_seq == 0 {
             let (key, business_date) = (format!("seal-{date}"), date.to_string());
-            let mark = v1::References { instruction_id: PACK_WITH_HOLDS.to_owned(), ..Default::default() };
+            let mark = v1::References { instruction_id: PACK_WITH_SEQS.to_owned(), ..Default::default() };
             v1::Entry {
                 key,
                 references: Some(mark),

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tercet_iso20022::write::WriteError;
-use tercet_iso20022::write::camt::Account;
+use tercet_iso20022::write::camt::{Account, ClearingReference};
 use tercet_iso20022::write::camt053::{self, Balance};
 use tercet_iso20022::write::csv::{Cell, CsvWriter};
 use tercet_iso20022::write::derived_id;
@@ -22,7 +22,8 @@ use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
 use super::format::{
-    ACCOUNTS, BALANCES, BANKS, CAMT, ENTRIES, POSITIONS, PackError, STATEMENT, code_of, parse_frame,
+    ACCOUNTS, BALANCES, BANKS, CAMT, ENTRIES, POSITIONS, PackError, STATEMENT, VERSION_WITH_SEQS, code_of,
+    parse_frame,
 };
 use super::output::{Mode, Output};
 use super::sources::{Day, PostingPlace};
@@ -194,12 +195,16 @@ impl Statements<'_> {
             let out = Output::open(&dir.join(&camt_name), mode).map_err(|error| in_camt(error.into()))?;
             camt053::begin(camt.insert(out), &heading).map_err(in_camt)?;
         }
+        let has_seqs = day.labels.pack_version >= VERSION_WITH_SEQS;
+        let reference = if has_seqs { ClearingReference::Seq } else { ClearingReference::OfSender };
         let mut frame = Vec::new();
         for &at in &folder.rows {
             let row = &day.rows[at];
             let section = self.section(row, &date);
             csv.opening(&section).map_err(in_csv)?;
-            let stmt = camt.as_mut().map(|out| begin_stmt(&section, out, &heading).map(|stmt| (stmt, out)));
+            let stmt = camt.as_mut().map(|out| {
+                begin_stmt(&section, out, &heading).map(|stmt| (stmt.with_reference(reference), out))
+            });
             let mut stmt = stmt.transpose().map_err(in_camt)?;
             let mut balance = row.opening;
             for place in &day.movements[at].places {

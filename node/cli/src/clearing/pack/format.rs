@@ -7,7 +7,7 @@
 //! journal.bin    the creation record; its SHA-256 is in the day record
 //! balances.bin   the rows, one after the other
 //! entries.bin    for each seq of the record's range: content length u32, content, store part length u8, store part
-//! holds.bin      only in version 2; for each booked POST of the date, its hold: content length u32, content
+//! holds.bin      from version 2 on; for each booked POST of the date, its hold: content length u32, content
 //! seal.json      the DAY_SEAL entry, with the chain hashes before and after it
 //! day.json       the record for people; a source only of the clearing house's name and the digits of currencies
 //!
@@ -47,6 +47,8 @@ pub(super) const STATEMENT: &str = "statement.csv";
 pub(super) const VERSION: u32 = 1;
 /// The version that has [`HOLDS`], and whose statements give a POST the references of its hold.
 pub(super) const VERSION_WITH_HOLDS: u32 = 2;
+/// The version that also has the seq as each `ClrSysRef`.
+pub(super) const VERSION_WITH_SEQS: u32 = 3;
 
 /// More than the content of any entry.
 pub(super) const MAX_CONTENT_BYTES: usize = 64 * 1024;
@@ -105,7 +107,7 @@ pub(super) fn code_of(row: &DayRow) -> &str {
 /// What the day record does not fix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Labels {
-    /// [`VERSION`] or [`VERSION_WITH_HOLDS`].
+    /// From [`VERSION`] to [`VERSION_WITH_SEQS`].
     pub(super) pack_version: u32,
     /// The sender of the statements.
     pub(super) clearing_house: String,

@@ -49,12 +49,12 @@ impl HoldsWriter {
             .map_err(failed)
     }
 
-    /// Returns the pack's version. If the holds change no statement, the file is removed, and the pack has version 1.
-    pub(super) fn finish(mut self) -> Result<u32, PackError> {
+    /// Returns the pack's version, given the one that its seal asks for. Version 2 is 1, without the file, if the holds change no statement.
+    pub(super) fn finish(mut self, asked: u32) -> Result<u32, PackError> {
         self.file.flush().map_err(failed)?;
         drop(self.file);
-        if self.adds_references {
-            return Ok(VERSION_WITH_HOLDS);
+        if self.adds_references || asked > VERSION_WITH_HOLDS {
+            return Ok(asked);
         }
         std::fs::remove_file(&self.path).map_err(failed)?;
         Ok(VERSION)

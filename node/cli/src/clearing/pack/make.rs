@@ -9,7 +9,7 @@ use serde_json::json;
 use tercet_base::durable::{Access, create};
 use tercet_clearing::Notice;
 use tercet_clearing::holds::HoldCache;
-use tercet_ledger::records::PACK_WITH_HOLDS;
+use tercet_ledger::records::{PACK_WITH_HOLDS, PACK_WITH_SEQS};
 use tercet_proto::canonical::{DayRecord, DayRow, Hash};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
@@ -18,7 +18,8 @@ use tercet_proto::v1::get_entry_request::By;
 use super::derived::{derive, folders};
 use super::folder::{Staging, beside};
 use super::format::{
-    CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, json_file, write_entry,
+    CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION, VERSION_WITH_HOLDS,
+    VERSION_WITH_SEQS, json_file, write_entry,
 };
 use super::holds::HoldsWriter;
 use super::output::Mode;
@@ -121,7 +122,7 @@ pub(super) fn complete(dir: &Path) -> Result<usize, PackError> {
 pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let signer = args.sign.load()?;
     let client = if args.local { args.endpoint.connect_to_one()? } else { args.endpoint.connect()? };
-    let (head, with_holds) = fetch_head(&client, &args).await?;
+    let (head, asked) = fetch_head(&client, &args).await?;
     let staging = Staging::new(&args.out)?;
     let (dir, record) = (staging.dir(), &head.record);
     let earlier = read_record(&args.out).ok().filter(|earlier| earlier != record);
@@ -140,7 +141,7 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     if let Some(why) = in_the_way {
         return Err(Failure::input(format!("--out {}: {why}; name another folder", args.out.display())));
     }
-    let version = fetch_entries(&client, &args, record, &dir, with_holds).await?;
+    let version = fetch_entries(&client, &args, record, &dir, asked).await?;
     head.write(&dir, version)?;
     let completed = tokio::task::spawn_blocking(move || complete(&dir)).await;
     let completed = completed.map_err(|error| Failure::failed(error.to_string()))?;
@@ -177,8 +178,8 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     ))
 }
 
-/// Also returns whether the seal asks for a pack with holds. So the pack of a date that an earlier release has sealed keeps its bytes.
-async fn fetch_head(client: &Client, args: &MakeArgs) -> Result<(Head, bool), Failure> {
+/// Also returns the version that the seal asks for. So the pack of a date that an earlier release has sealed keeps its bytes.
+async fn fetch_head(client: &Client, args: &MakeArgs) -> Result<(Head, u32), Failure> {
     let (name, consistency) = (&args.journal, consistency(args.local));
     let request = v1::GetDayRequest {
         journal: name.clone(),
@@ -198,8 +199,11 @@ async fn fetch_head(client: &Client, args: &MakeArgs) -> Result<(Head, bool), Fa
         client.get_entry(v1::GetEntryRequest { journal: name.clone(), by, consistency: consistency.into() })
     };
     let seal = get(day.seal_seq).await?;
-    let with_holds =
-        seal.entry.iter().flat_map(|it| &it.references).any(|ids| ids.instruction_id == PACK_WITH_HOLDS);
+    let asked = match seal.entry.iter().flat_map(|it| &it.references).next().map(|ids| &*ids.instruction_id) {
+        Some(PACK_WITH_SEQS) => VERSION_WITH_SEQS,
+        Some(PACK_WITH_HOLDS) => VERSION_WITH_HOLDS,
+        _ => VERSION,
+    };
     let (content, store) = parts_of(&seal)?;
     let chain_before = Hash::try_from(&get(day.seal_seq - 1).await?.chain_hash[..]).ok();
     let rows: Option<Vec<DayRow>> = answer.balances.iter().map(DayRow::from_proto).collect();
@@ -212,7 +216,7 @@ async fn fetch_head(client: &Client, args: &MakeArgs) -> Result<(Head, bool), Fa
         clearing_house: clearing_house(client, name, record.frozen_seq).await?,
         record,
     };
-    Ok((head, with_holds))
+    Ok((head, asked))
 }
 
 /// Returns the version of the pack.
@@ -221,7 +225,7 @@ async fn fetch_entries(
     args: &MakeArgs,
     record: &DayRecord,
     dir: &Path,
-    with_holds: bool,
+    asked: u32,
 ) -> Result<u32, Failure> {
     let failed = |error| PackError::of_io(ENTRIES, error);
     let mut file =
@@ -241,7 +245,7 @@ async fn fetch_entries(
             let (content, store) = parts_of(stored)?;
             write_entry(&mut file, &content, &store).map_err(failed)?;
         }
-        if with_holds {
+        if asked >= VERSION_WITH_HOLDS {
             let is_of_date = |stored: &&v1::StoredEntry| {
                 record.sessions.is_empty() || record.sessions.contains(&stored.session)
             };
@@ -254,5 +258,5 @@ async fn fetch_entries(
     }
     bar.finish_and_clear();
     file.flush().map_err(failed)?;
-    Ok(holds.finish()?)
+    Ok(holds.finish(asked)?)
 }

@@ -18,7 +18,7 @@ use tercet_replica::data_dir::unhex;
 
 use super::format::{
     CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION, VERSION_WITH_HOLDS,
-    code_of, ensure, json_file, parse_frame, read_frame,
+    VERSION_WITH_SEQS, code_of, ensure, json_file, parse_frame, read_frame,
 };
 use super::holds::Holds;
 use crate::clearing::hashed::Hashed;
@@ -87,10 +87,10 @@ fn check_version(dir: &Path) -> Result<(), PackError> {
         .map_err(|error| PackError::wrong(SUMMARY, error))?;
     let version = &summary["pack_version"];
     let why = format!(
-        "the pack has version {version}; this program reads {VERSION} and {VERSION_WITH_HOLDS}. Nothing was checked: a later version needs the \
+        "the pack has version {version}; this program reads {VERSION} to {VERSION_WITH_SEQS}. Nothing was checked: a later version needs the \
          verifier of a later release"
     );
-    ensure(*version == VERSION || *version == VERSION_WITH_HOLDS, SUMMARY, &why)
+    ensure((VERSION..=VERSION_WITH_SEQS).any(|known| *version == known), SUMMARY, &why)
 }
 
 impl Day {
@@ -109,7 +109,7 @@ impl Day {
             record,
             journal: settings.name,
             unproven_digits: labels.currencies.keys().cloned().collect(),
-            holds: (labels.pack_version == VERSION_WITH_HOLDS).then(|| Holds::open(dir)).transpose()?,
+            holds: (labels.pack_version >= VERSION_WITH_HOLDS).then(|| Holds::open(dir)).transpose()?,
             labels,
             seal,
             sealed_at_us,

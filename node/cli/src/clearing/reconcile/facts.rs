@@ -179,10 +179,11 @@ fn other<'a>(fact: &'a Fact, line: &'a v1::StatementLine, names: &Names) -> Opti
         Field::Date => line.date.clone(),
         Field::MessageId => ids.message_id.clone(),
         Field::InstructionId => ids.instruction_id.clone(),
-        Field::ClearingReference => ids.clearing_system_reference.clone(),
+        // A bank's own books may have what the sender has written there.
+        Field::ClearingReference if is_text(&ids.clearing_system_reference) => return None,
         Field::Place => format!("{}-{}", line.seq, line.posting),
         Field::Key => line.key.clone(),
-        Field::Seq => line.seq.to_string(),
+        Field::Seq | Field::ClearingReference => line.seq.to_string(),
         Field::Session => line.session.to_string(),
         Field::Time => date_time(line.recorded_at_us).unwrap_or_default(),
         Field::Kind => line.kind().as_str_name().to_owned(),

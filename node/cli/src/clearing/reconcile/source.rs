@@ -79,12 +79,16 @@ mod tests {
 
     /// The period, the balances and the items of the account `A`, whose participant is `AAAACNBJ`.
     fn read(text: &str) -> String {
+        read_in(text, "")
+    }
+
+    fn read_in(text: &str, zone: &str) -> String {
+        let options = Options { zone: zone.parse().ok(), ..Options::default() };
         let names = super::super::names::example();
-        let source =
-            match Parsed::of(text.into(), Options::default()).and_then(|file| file.source(&names, &[])) {
-                Ok(source) => source,
-                Err(failure) => return failure.message,
-            };
+        let source = match Parsed::of(text.into(), options).and_then(|file| file.source(&names, &[])) {
+            Ok(source) => source,
+            Err(failure) => return failure.message,
+        };
         let (from, to) = source.period(source.items.iter().filter_map(|item| item.date)).unwrap();
         let mut words = vec![format!("{}-{}", from.number() % 100, to.number() % 100)];
         words.extend(source.balances.iter().map(|one| format!("{:?}={}", one.edge, one.amount)));
@@ -133,6 +137,35 @@ mod tests {
     }
 
     #[test]
+    fn an_instant_needs_a_zone_unless_a_balance_gives_the_date() {
+        let period =
+            "<FrToDt><FrDtTm>2026-01-04T16:00:00Z</FrDtTm><ToDtTm>2026-01-05T15:59:59Z</ToDtTm></FrToDt>";
+        let dated = statement("A", period, 5, "BOOK", "2");
+        let expected = "5-5 Opening=-100 Closing=100 :200";
+        assert_eq!(read(&dated), expected);
+        for parent in ["<BookgDt>", "<Dt>"] {
+            let timed = dated.replace(
+                &format!("{parent}<Dt>2026-01-05</Dt>"),
+                &format!("{parent}<DtTm>2026-01-04T23:30:00Z</DtTm>"),
+            );
+            assert!(read(&timed).contains("--time-zone"), "{parent}");
+            assert_eq!(read_in(&timed, "Asia/Shanghai"), expected);
+        }
+    }
+
+    #[test]
+    fn a_detail_counts_with_its_amount_in_the_currency_of_its_entry() {
+        let detail = |booked| {
+            format!(
+                "<TxDtls><Amt Ccy='USD'>1</Amt><AmtDtls><TxAmt><Amt Ccy='CNY'>{booked}</Amt></TxAmt></AmtDtls></TxDtls>"
+            )
+        };
+        let details = format!("<NtryDtls>{}{}</NtryDtls></Ntry>", detail(7), detail(8));
+        let text = statement("A", "", 5, "BOOK", "15").replace("</Ntry>", &details);
+        assert_eq!(read(&text), "5-5 Opening=-100 Closing=100 :700 :800");
+    }
+
+    #[test]
     fn a_table_has_banks_sides_or_signs() {
         let own = "\u{feff}type,account,currency,date,seq,side,amount,balance,transaction_id,key\n\
                    opening,A,KWD,2026-01-04,,,,-1.000,,\n\
@@ -147,6 +180,8 @@ mod tests {
             (own, "4-6 Opening=-1000 Closing=1000 =1:2000"),
             (payments, "5-6 1:-150 2:200"),
             ("date,amount,currency,tx_id\n2026-01-05,-1,JPY,a\n2026-01-07,2,JPY,b\n", "5-7 a:-1 b:2"),
+            ("date,amount,currency,D/K\n2026-01-05,1,JPY,D\n2026-01-05,2,JPY,K\n", "5-5 :-1 :2"),
+            ("date,amount,currency,S/H\n2026-01-05,1,JPY,S\n2026-01-05,2,JPY,H\n", "5-5 :-1 :2"),
             (
                 "date,amount,currency,side\n2026-01-05,1,JPY,out\n",
                 "line 2: side \"out\" is neither DEBIT nor CREDIT",

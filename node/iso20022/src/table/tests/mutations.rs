@@ -80,10 +80,10 @@ fn no_changed_csv_file_panics() {
     let german = "id;date;from;to;amount;currency\r\n1;5. Jan 2026;A;B;1.200,- €;EUR\r\n2;1/13/26;A;B;1,2345e2;EUR\r\n";
     let seeds = [
         CLEAN.into(),
-        encoded(&chinese, encoding_rs::GB18030),
+        utf16(&format!("\u{feff}{chinese}"), u16::to_be_bytes),
         chinese.into(),
         german.into(),
-        utf16(german, u16::to_le_bytes),
+        utf16(&format!("\u{feff}{german}"), u16::to_le_bytes),
     ];
     assert!(seeds.iter().all(|seed| check(seed)));
     corpus::seed("table", &seeds);

@@ -1,6 +1,6 @@
 //! The shapes and encodings of CSV files, and the flags.
 
-use encoding_rs::{GB18030, WINDOWS_1250, WINDOWS_1251, WINDOWS_1252};
+use encoding_rs::{BIG5, GB18030, SHIFT_JIS, UTF_16LE, WINDOWS_1251, WINDOWS_1252};
 
 use super::*;
 
@@ -86,68 +86,76 @@ fn a_refusal_lists_the_first_faults_in_order() {
     );
 }
 
+fn in_encoding(encoding: &'static encoding_rs::Encoding) -> Options {
+    Options { encoding: encoding.name().parse().ok(), ..Options::default() }
+}
+
 #[test]
-fn unicode_and_chinese_need_no_flag() {
-    for bank in ["工商银行", "中國銀行", "A行", "甲"] {
-        let text = CLEAN.replace("NORTH", bank);
-        let marked = format!("\u{feff}{text}");
-        for file in [
-            text.clone().into_bytes(),
-            encoded(&text, GB18030),
-            encoded(&marked, GB18030),
-            utf16(&text, u16::to_le_bytes),
-            utf16(&text, u16::to_be_bytes),
-            utf16(&marked, u16::to_le_bytes),
-            utf16(&marked, u16::to_be_bytes),
+fn a_byte_order_mark_needs_no_flag_and_overrules_it() {
+    let text = CLEAN.replace("NORTH", "工商银行");
+    assert_eq!(rows(&text)[0], ROWS[0].replace("NORTH", "工商银行"));
+    let marked = format!("\u{feff}{text}");
+    for file in [utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into_bytes()] {
+        assert_eq!(rows(&file), rows(&text));
+        assert_eq!(rows_with(&file, &in_encoding(GB18030)).unwrap(), rows(&text));
+    }
+    let unmarked = utf16(CLEAN, u16::to_le_bytes);
+    assert!(refusal(&unmarked).to_string().contains("--encoding utf-16le"));
+    assert_eq!(rows_with(&unmarked, &in_encoding(UTF_16LE)).unwrap(), ROWS);
+}
+
+/// The second bytes of ソ and 功 are a backslash.
+#[test]
+fn any_other_encoding_needs_the_flag_whichever_column_shows_it() {
+    for (name, encoding) in [
+        ("工商银行", GB18030),
+        ("山田ソフト", SHIFT_JIS),
+        ("成功", BIG5),
+        ("Müller", WINDOWS_1252),
+        ("Банк", WINDOWS_1251),
+    ] {
+        for text in [
+            CLEAN.replace("NORTH", name),
+            CLEAN.replace("currency", "currency,name").replace("CNY", &format!("CNY,{name}")),
         ] {
-            let read = rows_with(&file, &Options::default());
-            // In windows-1254, the bytes of 行 are two letters.
-            if bank == "A行" && file == encoded(&text, GB18030) {
-                assert_eq!(read.unwrap_err().flag(), Some("--encoding"));
-            } else {
-                assert_eq!(read.unwrap()[0], ROWS[0].replace("NORTH", bank));
-            }
+            let error = refusal(encoded(&text, encoding));
+            assert_eq!((error.line(), error.flag()), (Some(2), Some("--encoding")), "{name}");
+            assert!(error.to_string().contains("--encoding gb18030"), "{error}");
+            assert_eq!(rows_with(encoded(&text, encoding), &in_encoding(encoding)).unwrap(), rows(&text));
         }
     }
 }
 
 #[test]
-fn a_used_cell_that_may_be_western_needs_the_flag() {
-    for (bank, encoding) in [
-        ("Müller", WINDOWS_1252),
-        ("Größe", WINDOWS_1252),
-        ("ÄÖÜß", WINDOWS_1252),
-        ("Société", WINDOWS_1252),
-        ("AÇÃO", WINDOWS_1252),
-        ("ČÍNA", WINDOWS_1250),
-        ("Банк", WINDOWS_1251),
-        ("农业", GB18030),
+fn no_flag_helps_a_file_that_contradicts_its_mark() {
+    let stray = [format!("\u{feff}{HEADER}\r1,20260105,A").as_bytes(), b"\xff,B,1,CNY"].concat();
+    let cut = [utf16(&format!("\u{feff}{CLEAN}"), u16::to_le_bytes), vec![b'9']].concat();
+    for (file, expected) in [
+        (stray, "line 2: a byte cannot be decoded as UTF-8"),
+        (cut, "line 4: a byte cannot be decoded as UTF-16LE"),
     ] {
-        let file = encoded(&CLEAN.replace("NORTH", bank), encoding);
-        assert_eq!(causes(refusal(&file)), [(2, Cause::AmbiguousEncoding)], "{bank}");
-        let options = Options { encoding: encoding.name().parse().ok(), ..Options::default() };
-        assert_eq!(rows_with(&file, &options).unwrap()[0], ROWS[0].replace("NORTH", bank));
-        assert_eq!(rows(encoded(&CLEAN.replace('\n', &format!(",{bank}\n")), encoding)), ROWS);
+        let error = refusal(file);
+        assert!(error.to_string().starts_with(expected) && error.flag().is_none(), "{error}");
     }
-    let german = CLEAN.replace(',', ";").replace("1250.50;CNY", "1\u{a0}250,50 €;EUR").replace("3.00", "3");
-    let options = Options { columns: pairs(&[("to", "empfänger")]), ..Options::default() };
-    let read = rows_with(encoded(&german.replace(";to;", ";Empfänger;"), WINDOWS_1252), &options);
-    assert_eq!(read.unwrap()[0], ROWS[0].replace("CNY", "EUR"));
 }
 
-/// UTF-8 with a stray byte is often valid GB18030, with other characters.
 #[test]
-fn damaged_text_is_not_read_as_something_else() {
-    for bank in ["工商银行", "Müller"] {
-        let mut file = CLEAN.replace("NORTH", bank).into_bytes();
-        file.splice(0..0, *b"\xd6\xd0\xb9\xfa\n");
-        assert_eq!(causes(refusal(&file)), [(3, Cause::AmbiguousEncoding)], "{bank}");
+fn an_instant_has_one_date_in_a_zone_and_none_without() {
+    let options = Options { zone: "Asia/Shanghai".parse().ok(), ..Options::default() };
+    let file = |date: &str| format!("{HEADER}\n1,{date},A,B,1,CNY\n");
+    for (date, written) in [
+        ("2026-01-05T23:30:00Z", 5),
+        ("2026-01-06T07:30:00.5+08:00", 6),
+        ("2026-01-05 18:30 -0500", 5),
+        ("5.1.2026 23:30 UTC", 5),
+        ("6 Jan 2026 7:30:00 +08", 6),
+    ] {
+        assert_eq!(causes(refusal(file(date))), [(2, Cause::NoZone)], "{date}");
+        let payments = read_payments(file(date).as_bytes(), &options, &[]).unwrap();
+        let row = payments.iter().next().unwrap();
+        assert_eq!([row.date, row.written_date].map(|date| date.number() % 100), [6, written], "{date}");
     }
-    let file = [format!("\u{feff}{HEADER}\n1,20260105,A").as_bytes(), b"\xff,B,1,CNY"].concat();
-    assert_eq!(causes(refusal(file)), [(2, Cause::Undecodable("UTF-8"))]);
-    let mut file = utf16(CLEAN, u16::to_le_bytes);
-    file.push(b'9');
-    assert_eq!(causes(refusal(file)), [(4, Cause::UndecodableLine("UTF-16LE"))]);
+    assert_eq!(rows_with(file("2026-01-05 23:30"), &options).unwrap(), ["1 2026-01-05 A>B 100 CNY"]);
 }
 
 #[test]
