@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_iso20022::message::{Amount, GroupReturn, minor_units};
-use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -99,7 +99,7 @@ fn of_one_message(
     let messages = |payments: &[Paid]| {
         payments.iter().map(|it| (&it.debited, date_of(it))).collect::<BTreeSet<_>>().len()
     };
-    let created = group.original_created.get(..10).and_then(BusinessDate::parse);
+    let created = group.original_created;
     // A message settles on the day on which it is made, or later.
     payments.retain(|paid| paid.dates.iter().any(|date| *date >= created));
     // Payments of later days may be the rest of the same message. Only a count or a sum shows that they are not.
@@ -139,6 +139,8 @@ fn of_one_message(
 
 #[cfg(test)]
 mod tests {
+    use tercet_proto::canonical::BusinessDate;
+
     use super::*;
 
     #[test]
@@ -166,7 +168,7 @@ mod tests {
                 count: Some(count),
                 sums: [Some(total).filter(|it| !it.is_empty()), None],
                 currency: Some(currency),
-                original_created,
+                original_created: original_created.get(..10).and_then(BusinessDate::parse),
             };
             let payments = vec![paid(5, 100), paid(5, 7), paid(6, 50)];
             let found = of_one_message(payments, &group, &[CurrencySpec::of_iso("CNY").unwrap()]);
@@ -179,7 +181,7 @@ mod tests {
         let codes = ["JPY", "CNY"];
         let payments = codes.map(|code| Paid { minor_units: 5, currency: code.into(), ..Paid::default() });
         let group =
-            GroupReturn { count: None, sums: [None, Some("5.05")], currency: None, original_created: "" };
+            GroupReturn { count: None, sums: [None, Some("5.05")], currency: None, original_created: None };
         let currencies = codes.map(|code| CurrencySpec::of_iso(code).unwrap());
         let found = of_one_message(payments.into(), &group, &currencies).unwrap();
         assert!(

@@ -186,6 +186,20 @@ impl Rules {
         Vec::from_iter(parts.iter().any(asks).then(|| part(Content::PassedOver)))
     }
 
+    /// Like [`Rules::read`], for a caller that knows which text it wants: a file that has two readings gives the parts of both.
+    pub(super) fn read_each_way<'f>(&self, file: &'f InputFile) -> Vec<Part<'f>> {
+        let Some(given) = self.order.table.encoding else { return self.read(file) };
+        if !read::load(&file.path).is_ok_and(|bytes| text::is_also_utf8(&bytes, given)) {
+            return self.read(file);
+        }
+        let read = |encoding| {
+            let mut order = Order { paths: vec![file.path.clone()], ..(*self.order).clone() };
+            order.table.encoding = encoding;
+            Self { order: Arc::new(order), ..self.clone() }.read(file)
+        };
+        read(None).into_iter().chain(read(Some(given)).into_iter().filter(|part| !part.is_unread())).collect()
+    }
+
     fn parts<'f>(&self, file: &'f InputFile) -> Result<Vec<Part<'f>>, Content> {
         let before = self.needs_markers.then(|| complete::stamp(&file.path));
         let bytes = read::load(&file.path)?;

@@ -241,7 +241,7 @@ impl<'h> Sources<'h> {
 
     fn read(&self) -> io::Result<Index> {
         let mut index = Index::new(&self.scratch)?;
-        for part in self.files.iter().flat_map(|file| self.rules.read(file)) {
+        for part in self.files.iter().flat_map(|file| self.rules.read_each_way(file)) {
             if let Some(reason) = part.refusal().filter(|_| part.is_unread()) {
                 self.host.notify(
                     Notice::PassedOver,

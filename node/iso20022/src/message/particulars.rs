@@ -1,7 +1,9 @@
 //! What a payment or return says beside its [`Transaction`], and what a file says around its messages. Nothing of this is judged here.
 
+use tercet_proto::canonical::BusinessDate;
+
 use super::values::{Field, Row};
-use super::{Message, Transaction, judge};
+use super::{Message, StatedDate, Transaction, judge};
 
 /// The elements that ask for settlement at a certain time.
 const TIMES: [Field; 4] = [Field::FromTime, Field::RejectTime, Field::ClsTime, Field::Expiry];
@@ -83,8 +85,8 @@ pub struct GroupReturn<'a> {
     pub sums: [Option<&'a str>; 2],
     /// The currency of the former.
     pub currency: Option<&'a str>,
-    /// `OrgnlCreDtTm`.
-    pub original_created: &'a str,
+    /// The day of `OrgnlCreDtTm`: in the zone if there is one, and else as it is written.
+    pub original_created: Option<BusinessDate>,
 }
 
 impl Message {
@@ -123,7 +125,8 @@ impl Message {
             count: self.group.find(Field::Count),
             sums: [Field::Total, Field::ControlSum].map(|field| self.group.find(field)),
             currency: self.group.find(Field::Currency),
-            original_created: self.group.get(Field::OriginalCreated),
+            original_created: StatedDate::parse(self.group.get(Field::OriginalCreated))
+                .map(|it| self.business_date(it).unwrap_or(it.written)),
         })
     }
 
