@@ -163,7 +163,7 @@ def one_command(dir):
         house.tercet("settle", "final", 1, "--reference", "RTGS-1")
         node.says("calendar", "run", str(dir / "calendar.toml"), "--until", f"{DAY} 17:00")
         assert node.client.ask("GetJournal", name="j").business_date == NEXT_DAY
-        house.tercet("day", "seal", DAY)
+        assert "not at the remote site" in house.tercet("day", "seal", DAY, "--close-late")[1]
         house.tercet("deliver", "--out", "out", "--begin", "--class", "geo", "--timeout", "3", code=6)
         house.tercet("deliver", "--out", "out", "--begin")
         assert list((house.dir / "out" / B).iterdir())
