@@ -112,6 +112,7 @@ mutants! {
     InheritedHoldsTimeOut "inherited-holds-time-out": "holds from before a takeover time out while their POSTs may still be salvaged",
     RejectionForgotten "rejection-forgotten": "import books a transaction that it has rejected before",
     TransferTakenForCover "transfer-taken-for-cover": "every pacs.009 may repeat the UETR of a pacs.008 or a row",
+    DateInIdentity "date-in-identity": "a TxId that comes again on another date is another payment",
     RepeatedInRequest "repeated-in-request": "equal entries of one request share their UETR",
     OnlyFirstHoldClaims "only-first-hold-claims": "only the first hold of a request claims a shared UETR",
     ReturnClaimsPost "return-claims-post": "the id of a return is used once for each POST of its payment",

@@ -134,10 +134,18 @@ impl State {
             }
             let stored = self.get(&By::Seq(outcome.seq()))?;
             receipts.push(match outcome {
-                EntryOutcome::Conflict { .. } => {
-                    let refused =
-                        Some(Refusal::new(Reason::KeyConflict, "key", "it is taken").into_message());
+                EntryOutcome::Conflict { seq } => {
+                    let refused = Some(
+                        Refusal::new(Reason::KeyConflict, "key", "it is taken")
+                            .with("seq", seq.to_string())
+                            .into_message(),
+                    );
                     v1::Receipt { key, refused, ..Default::default() }
+                }
+                EntryOutcome::Doubt { seq } => {
+                    let doubt = tercet_ledger::ledger::doubt_refusal(seq, "its references")
+                        .with("seq", seq.to_string());
+                    v1::Receipt { key, refused: Some(doubt.into_message()), ..Default::default() }
                 }
                 _ => v1::Receipt {
                     key,
@@ -229,6 +237,17 @@ impl State {
 
     fn find(&self, request: &v1::FindEntriesRequest) -> Result<Found, Refusal> {
         let wanted = HashSet::<&String>::from_iter(&request.references);
+        if request.by_name {
+            let mut seqs = std::collections::BTreeSet::new();
+            for name in &request.references {
+                seqs.extend(self.ledger.locate_key(&self.name, name)?);
+                if name.len() == tercet_proto::limits::UETR_BYTES && !name.contains(':') {
+                    seqs.extend(self.ledger.users_of_uetr(&self.name, name)?);
+                }
+            }
+            let entries = seqs.into_iter().map(|seq| self.get(&By::Seq(seq))).collect::<Result<_, _>>()?;
+            return Ok(Found { entries, ..Default::default() });
+        }
         let has_reference = |entry: &v1::Entry| {
             let ids =
                 entry.references.iter().flat_map(|ids| [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id]);

@@ -48,7 +48,9 @@ mod booking;
 mod by_account;
 mod catalog;
 mod checkpoint;
+mod claim_chain;
 mod claim_shortcuts;
+mod claims;
 mod clearing;
 mod command;
 mod conditions;
@@ -118,6 +120,7 @@ pub use append::EntryOutcome;
 pub use balances::{Available, AvailablePage};
 pub use balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
 pub use checkpoint::Checkpoint;
+pub use claims::doubt_refusal;
 pub use command::HeldReturn;
 pub use command::{
     AppendView, Command, CommandView, Commands, Entries, PROPOSAL_VERSION, PreparedCommand, ProposalBuilder,

@@ -9,6 +9,7 @@
 //! | [`level`] | what a cluster may write |
 //! | [`doubts`] | what stops an irreversible step in a production journal, and how it is waived |
 //! | [`payment`] | who pays whom in an entry, and under which name |
+//! | [`identity`] | what repeats a payment |
 
 pub mod access;
 pub mod approval;
@@ -18,6 +19,7 @@ pub mod conversion;
 pub mod doubts;
 pub mod epoch;
 pub mod floors;
+pub mod identity;
 pub mod ledger;
 pub mod level;
 #[allow(missing_docs)]

@@ -143,7 +143,8 @@ fn is_quick(request: &v1::AppendRequest, bytes: usize) -> bool {
     let is_plain =
         |entry: &v1::Entry| entry.kind() != v1::entry::Kind::Reversal && !entry.kind().needs_level_two();
     let is_small = bytes <= SMALL_BYTES && request.entries.len() <= SMALL_ENTRIES;
-    let has_clauses = !request.conditions.is_empty() || !request.repeats_references_of.is_empty();
+    let has_clauses =
+        !request.conditions.is_empty() || !request.repeats_references_of.is_empty() || request.not_repeated;
     is_small && !request.net_limits && !has_clauses && request.entries.iter().all(is_plain)
 }
 

@@ -1538,10 +1538,14 @@ pub struct AppendRequest {
     /// are not judged if every entry is a replay. At most 10,000; on_refusal must be REFUSE_ALL_CONDITIONAL.
     #[prost(message, repeated, tag = "7")]
     pub conditions: ::prost::alloc::vec::Vec<Condition>,
-    /// In a journal with unique references: the seqs of earlier entries whose references this request may use again, as a cover payment
-    /// does, or a payment that is sent again after its reversal. At most 10,000.
+    /// The seqs of earlier entries whose references this request may use again, as a payment does that is sent again after its reversal.
+    /// The refusal of a duplicate or a doubt names one. At most 10,000.
     #[prost(uint64, repeated, tag = "8")]
     pub repeats_references_of: ::prost::alloc::vec::Vec<u64>,
+    /// The sender knows that no entry repeats one that it only resembles, so the journal raises no doubt (the cause "may-repeat"). A duplicate
+    /// is refused all the same. Level 6.
+    #[prost(bool, tag = "9")]
+    pub not_repeated: bool,
 }
 /// Nested message and enum types in `AppendRequest`.
 pub mod append_request {
@@ -2037,6 +2041,10 @@ pub struct FindEntriesRequest {
     /// Entries before this seq are not searched.
     #[prost(uint64, tag = "7")]
     pub from_seq: u64,
+    /// Instead of a search: the entries of any date that have one of the references as their key, or by which a participant has paid it as a
+    /// UETR, by seq. Each has `undone`, unless its last reversal is not placed yet. The answer has no period. Nodes of 0.5.0 ignore this field.
+    #[prost(bool, tag = "8")]
+    pub by_name: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FindEntriesResponse {

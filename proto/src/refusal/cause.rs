@@ -129,4 +129,8 @@ causes! {
     DateNotBegun "date-not-begun",
     /// Class `geo` is refused, because a site is out of reach. Facts: `site`.
     SiteAway "site-away",
+    /// The entry may repeat another one. Facts: `seq` and `may_repeat`, that one's key, unless it is of the same request.
+    MayRepeat "may-repeat",
+    /// Two entries of the request have one reference, and their keys do not say that they are parts of one payment.
+    RepeatedInRequest "repeated-in-request",
 }

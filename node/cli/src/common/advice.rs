@@ -63,6 +63,8 @@ fn for_cause(cause: Cause, fact: &dyn Fn(&str) -> Option<String>) -> Option<Stri
         Cause::HoldLimit => "or change the limit with `tercet account limit`".into(),
         Cause::AccountUndeclared => "or declare it with `tercet account declare`".into(),
         Cause::AccountDeclared => "`tercet account limit` sends one".into(),
+        Cause::MayRepeat => "if it is another payment, `tercet append --not-repeated` books it".into(),
+        Cause::RepeatedInRequest => "the keys of the parts of one payment begin with `tercet-part:`, and that of its fee with `tercet-fee:`".into(),
         Cause::AccountFrozen => "`tercet account open` lifts the freeze".into(),
         Cause::AccountClosed => "`tercet account open` reopens it".into(),
         Cause::CurrencyMissing => "`tercet journal amend --add-currency` adds one".into(),

@@ -132,7 +132,7 @@ async fn find(
         to_date: String::new(),
         consistency: v1::Consistency::Local.into(),
         follow_holds: true,
-        from_seq: 0,
+        ..Default::default()
     };
     loop {
         let read = match reader.client.find_beginning(&request, HITS).await.map_err(Problem::from) {

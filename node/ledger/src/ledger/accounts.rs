@@ -113,6 +113,8 @@ pub(super) struct Accounts {
     fees: OnceLock<FeeAccounts>,
     /// By participant: those of its aliases that were participants themselves.
     former_names: OnceLock<HashMap<String, Vec<String>>>,
+    /// By name: the number of the participant that it was an alias of, and the seq that has closed the alias.
+    withdrawn_aliases: OnceLock<HashMap<String, (u32, u64)>>,
 }
 
 /// The beginnings of the names that [`Accounts::reserved`] depends on.
@@ -137,6 +139,7 @@ impl Default for Accounts {
             aliases: OnceLock::new(),
             fees: OnceLock::new(),
             former_names: OnceLock::new(),
+            withdrawn_aliases: OnceLock::new(),
         }
     }
 }
@@ -361,6 +364,7 @@ impl Accounts {
         if changed.starts_with(records::ALIAS) {
             self.aliases.take();
             self.former_names.take();
+            self.withdrawn_aliases.take();
         } else if changed.starts_with(records::FEES) {
             self.fees.take();
         } else if RESERVING.iter().any(|prefix| changed.starts_with(prefix)) {
@@ -427,6 +431,22 @@ impl Accounts {
             _ => Purpose::Other,
         };
         (self.aliases().participant(owner.unwrap_or(name)), purpose)
+    }
+
+    /// The participant whose account a bank's payments have used before it had this one, as an alias or a branch, and the seq that ended that.
+    pub(super) fn former_parent<'a>(&'a self, bank: &'a str, account: &str) -> Option<(&'a str, u64)> {
+        let withdrawn = self.withdrawn_aliases.get_or_init(|| {
+            let closed =
+                self.beginning_with(records::ALIAS).filter(|(_, it)| it.is_closed() && it.participant > 0);
+            let tie = |(name, alias): (&str, &Account)| {
+                (name[records::ALIAS.len()..].to_owned(), (alias.participant, alias.changed_seq))
+            };
+            closed.map(tie).collect()
+        });
+        let of_alias = withdrawn.get(bank).map(|(number, seq)| (&**self.participant(*number), *seq));
+        let head_office = || records::without_branch(bank).filter(|head| self.has_participant(head));
+        let (parent, seq) = of_alias.or_else(|| Some((head_office()?, 0)))?;
+        Some((self.aliases().participant(parent), seq.max(self.get(account)?.declared_seq)))
     }
 
     /// The aliases of a participant that have had accounts of their own.

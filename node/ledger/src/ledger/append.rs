@@ -16,6 +16,7 @@ use tercet_storage::mutants::Mutant;
 
 use self::conflicts::{Conflict, conflict_refusal};
 use super::booking::{Effects, Target};
+use super::claims;
 use super::clearing::Pending;
 use super::command::{AppendView, Clause};
 use super::conditions;
@@ -23,7 +24,7 @@ use super::days::Booking;
 use super::journal::Journal;
 use super::key_record::{CONTENT_BYTES, KeyRecord};
 use super::keys::{JournalKey, Keys, READ_AHEAD};
-use super::references::{self, Claims, Obstacle, Resolved};
+use super::references::{self, Obstacle, Resolved};
 use super::store::LedgerError;
 use super::wording::{RefusedEntry, after_earlier_entries};
 
@@ -60,6 +61,11 @@ pub enum EntryOutcome {
         /// The sequence number of that entry.
         seq: u64,
     },
+    /// It may repeat another entry. It adds nothing; the others of its request do.
+    Doubt {
+        /// The sequence number of that entry.
+        seq: u64,
+    },
 }
 
 impl EntryOutcome {
@@ -67,7 +73,9 @@ impl EntryOutcome {
     #[must_use]
     pub const fn seq(&self) -> u64 {
         match self {
-            Self::New { seq, .. } | Self::Replayed { seq } | Self::Conflict { seq } => *seq,
+            Self::New { seq, .. } | Self::Replayed { seq } | Self::Conflict { seq } | Self::Doubt { seq } => {
+                *seq
+            }
         }
     }
 }
@@ -162,6 +170,13 @@ pub(super) fn append(
     Ok(Ok(Appended { entries: outcomes, skipped, refused }))
 }
 
+/// The claims of a request, by the rules that its journal has.
+#[expect(clippy::large_enum_variant, reason = "there is one, on the stack")]
+enum Claims<'a, 'p> {
+    AllRules(claims::Claims<'a, 'p>),
+    UniqueReferences(references::Claims<'a, 'p>),
+}
+
 /// An append that is being checked. The fields assume success until a fault is found.
 struct Attempt<'a, 'p> {
     journal: &'a mut Journal,
@@ -201,7 +216,11 @@ impl<'a, 'p> Attempt<'a, 'p> {
             witnesses,
             effects,
             pending: Pending::default(),
-            claims: Claims::of(journal, view, entries),
+            claims: if journal.has_all_rules() {
+                Some(Claims::AllRules(claims::Claims::new(view, entries)))
+            } else {
+                references::Claims::of(journal, view, entries).map(Claims::UniqueReferences)
+            },
             journal,
             keys,
             outcomes: Vec::with_capacity(expected),
@@ -288,10 +307,14 @@ impl<'a, 'p> Attempt<'a, 'p> {
                     _ => None,
                 };
                 let (booking, result) = self.book(number, (entry, hashes), target)?;
-                if let Some(claims) =
-                    self.claims.as_mut().filter(|_| result.is_booked() && self.declined.is_none())
-                {
-                    claims.keep(self.journal, self.keys, self.seq, number, resolved)?;
+                match self.claims.as_mut().filter(|_| result.is_booked() && self.declined.is_none()) {
+                    Some(Claims::AllRules(it)) => {
+                        it.keep(self.journal, self.keys, self.seq, number, resolved)?
+                    }
+                    Some(Claims::UniqueReferences(it)) => {
+                        it.keep(self.journal, self.keys, self.seq, number, resolved)?
+                    }
+                    None => {}
                 }
                 if result.is_booked() || !Mutant::RefusalForgotten.is_planted() {
                     self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
@@ -331,16 +354,27 @@ impl<'a, 'p> Attempt<'a, 'p> {
             },
             _ => None,
         };
-        let Some(claims) = &mut self.claims else { return Ok(false) };
-        let within = |refusal: Refusal| refusal.within(&format!("entries[{number}]"));
-        match claims.first_user(self.journal, self.keys, number, target)? {
-            None => return Ok(false),
-            Some(Obstacle::Booked(seq)) if self.view.records_refusals() => {
-                self.skip(number, EntryOutcome::Conflict { seq });
+        let obstacle = match &mut self.claims {
+            Some(Claims::AllRules(claims)) => claims.obstacle(self.journal, self.keys, number, target)?,
+            Some(Claims::UniqueReferences(claims)) => {
+                claims.first_user(self.journal, self.keys, number, target)?
             }
-            Some(Obstacle::Booked(seq)) => self.refuse(|| within(references::refusal(entry, seq))),
-            Some(Obstacle::Repeated(first)) => {
-                self.refuse(|| within(references::repetition_refusal(entry, first)))
+            None => None,
+        };
+        let within = |refusal: Refusal| refusal.within(&format!("entries[{number}]"));
+        match obstacle {
+            None => return Ok(false),
+            Some(Obstacle::Repeats(first @ claims::Repeated { seq, .. })) if self.view.records_refusals() => {
+                let outcome = if first.is_duplicate() {
+                    EntryOutcome::Conflict { seq }
+                } else {
+                    EntryOutcome::Doubt { seq }
+                };
+                self.skip(number, outcome);
+            }
+            Some(Obstacle::Repeats(first)) => self.refuse(|| within(first.refusal(entry.key()))),
+            Some(Obstacle::InRequest(first, at)) => {
+                self.refuse(|| within(first.refusal_in_request(entry.key(), at)))
             }
             Some(Obstacle::Unwitnessed) => self.declined = Some(Declined::Unwitnessed),
         }

@@ -171,6 +171,7 @@ pub(super) fn judge(
             | Clause::Repeats(_)
             | Clause::PaymentRules
             | Clause::HeldReturn(_)
+            | Clause::NotRepeated
             | Clause::ByWriter => None,
         };
         if let Some(why) = why {

@@ -65,7 +65,9 @@ pub(super) fn extend_chains(appends: &[Unchained<'_>], outcomes: &mut [Outcome],
         let head = &mut journals[append.journal].head;
         let places = append.outcomes(outcomes).iter_mut().filter_map(|outcome| match outcome {
             EntryOutcome::New { entry_hash, chain_hash, .. } => Some((entry_hash, chain_hash)),
-            EntryOutcome::Replayed { .. } | EntryOutcome::Conflict { .. } => None,
+            EntryOutcome::Replayed { .. } | EntryOutcome::Conflict { .. } | EntryOutcome::Doubt { .. } => {
+                None
+            }
         });
         for ((entry_hash, chain_hash), hash) in places.zip(&mut hashes) {
             head.chain_hash = chain(&head.chain_hash, &hash);

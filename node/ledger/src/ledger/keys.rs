@@ -28,7 +28,7 @@ pub(super) const READ_AHEAD: usize = 32;
 pub(super) const ALL_IN_TABLES: u8 = 4;
 
 /// A key of a journal, with its hash.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct JournalKey {
     hash: KeyHash,
     /// False: the filters of all tables have denied it, within the proposal that is being applied.
@@ -46,6 +46,12 @@ pub(super) enum MarkerKind {
     Posted = 4,
     /// A FINAL had these postings (`by_account.rs`).
     Settled = 5,
+    /// The further claims of `claims.rs`, by their [`Rule`](crate::identity::Rule).
+    Received = 6,
+    Transaction = 7,
+    IdInFile = 8,
+    EndToEnd = 9,
+    ReturnAmount = 10,
 }
 
 /// A fact that is kept like a key of a journal. Its bytes are 0xFF, its kind, its generation u16, and its parts. No key has 0xFF,
@@ -73,8 +79,8 @@ impl Marker {
         self
     }
 
-    fn key(&self, journal: u32, seed: &Seed) -> JournalKey {
-        JournalKey { hash: seed.hash(journal, &self.bytes[..self.length]), may_be_in_tables: true }
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.length]
     }
 }
 
@@ -268,12 +274,17 @@ impl Keys {
         journal: u32,
         marker: &Marker,
     ) -> Result<Option<KeyRecord>, LedgerError> {
-        self.find(&marker.key(journal, &self.seed))
+        self.find(&self.marker_key(journal, marker.bytes()))
     }
 
     /// Like [`Keys::insert`].
     pub(super) fn insert_marker(&mut self, journal: u32, marker: &Marker, record: KeyRecord) {
-        self.insert(&marker.key(journal, &self.seed), record);
+        self.insert(&self.marker_key(journal, marker.bytes()), record);
+    }
+
+    /// The key that stands for the bytes of a marker.
+    pub(super) fn marker_key(&self, journal: u32, bytes: &[u8]) -> JournalKey {
+        JournalKey { hash: self.seed.hash(journal, bytes), may_be_in_tables: true }
     }
 
     /// The current position in the hot table, for [`Keys::forget`].

@@ -1,4 +1,5 @@
-//! Unique references: a participant pays each UETR once, and a return's id is used once for its payment.
+//! Unique references in a journal that lacks a rule, and so in the logs of releases up to 0.5.0: a participant pays each UETR once, and a
+//! return's id is used once for its payment. `claims.rs` goes on from these claims.
 //!
 //! A booked entry *claims* these, and a claim is kept like a key. Keys never change, so each further entry that may use the same reference
 //! takes the claim's next *generation*.
@@ -20,21 +21,20 @@ use std::collections::{BTreeSet, HashMap};
 use smallvec::SmallVec;
 use tercet_proto::canonical::{EntryView, Hash, HashedEntry, PostingView, Sha256, sha256};
 use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
-use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
-use tercet_storage::mutants::Mutant;
 
 use super::Ledger;
 use super::booking::Target;
 use super::claim_shortcuts::ClaimShortcuts;
+use super::claims::Repeated;
 use super::command::{AppendView, Clause, HeldReturn};
 use super::journal::Journal;
 use super::key_record::{CONTENT_BYTES, KeyRecord};
 use super::keys::{Keys, Marker, MarkerKind};
 use super::store::LedgerError;
+use crate::identity::{Repetition, Rule};
 use crate::payment::{self, Name, Parties};
 use crate::records::fee_marking;
 
@@ -44,14 +44,14 @@ const UETR: u8 = 6;
 /// One request adds no generation beyond this one to a claim that it has made itself. This bounds its work.
 const SHARED_GENERATIONS_MAX: u16 = 16;
 /// The content of the record of a hold's claim. Others have zeros.
-const OF_A_HOLD: [u8; CONTENT_BYTES] = [1; CONTENT_BYTES];
+pub(super) const OF_A_HOLD: [u8; CONTENT_BYTES] = [1; CONTENT_BYTES];
 
 fn reference<'a>(entry: &EntryView<'a>, tag: u8) -> Option<&'a str> {
     let found = entry.references().find(|reference| reference.tag == tag);
     found.map(|reference| reference.text).filter(|text| payment::is_given(text))
 }
 
-fn payer_claim(payer: &str, name: Name) -> Marker {
+pub(super) fn payer_claim(payer: &str, name: Name) -> Marker {
     if payer.len() <= MAX_PARTICIPANT_BYTES {
         Marker::new(MarkerKind::Payment, &[&name, payer.as_bytes()])
     } else {
@@ -60,23 +60,23 @@ fn payer_claim(payer: &str, name: Name) -> Marker {
 }
 
 /// The claim of a return from before the payment rules.
-fn linked_claim(linked_key: &str, id: &str) -> Marker {
+pub(super) fn linked_claim(linked_key: &str, id: &str) -> Marker {
     let mut hash = Sha256::default();
     [linked_key.as_bytes(), &[0], id.as_bytes()].into_iter().for_each(|part| hash.update(part));
     Marker::new(MarkerKind::Return, &[&hash.finalize()])
 }
 
-fn posted_marker(hold: u64) -> Marker {
+pub(super) fn posted_marker(hold: u64) -> Marker {
     Marker::new(MarkerKind::Posted, &[&hold.to_le_bytes()])
 }
 
-fn parties<'a>(journal: &'a Journal, entry: &EntryView<'a>) -> Parties<'a> {
+pub(super) fn parties<'a>(journal: &'a Journal, entry: &EntryView<'a>) -> Parties<'a> {
     Parties::new(entry.postings(), |account| journal.accounts.owner(account))
 }
 
 /// The participant of a posting's account, if that is a POSITION account. Its balance is quicker to find than its declaration, and booking
 /// needs the balance next.
-fn position_participant<'a>(journal: &'a Journal, posting: &PostingView<'_>) -> Option<&'a str> {
+pub(super) fn position_participant<'a>(journal: &'a Journal, posting: &PostingView<'_>) -> Option<&'a str> {
     let (accounts, balances) = (&journal.accounts, &journal.balances);
     let declared = || {
         let account = accounts.get(posting.account).filter(|it| it.role() == Role::Position);
@@ -91,12 +91,17 @@ fn position_participant<'a>(journal: &'a Journal, posting: &PostingView<'_>) -> 
 /// Why an entry cannot make its claims.
 #[derive(Clone, Copy)]
 pub(super) enum Obstacle {
-    /// The entry with this seq has one of them.
-    Booked(u64),
-    /// The entry with this number in the request has one of them, and the same effect.
-    Repeated(usize),
+    /// It repeats a booked entry.
+    Repeats(Repeated),
+    /// It repeats the entry with this number in its request.
+    InRequest(Repeated, usize),
     /// It returns a POST, and the leader has not said what its name is.
     Unwitnessed,
+}
+
+fn duplicate(entry: &EntryView<'_>, seq: u64) -> Repeated {
+    let rule = if entry.kind() == Kind::Reversal { Rule::ReturnId } else { Rule::UetrPaid };
+    Repeated { how: Repetition::Duplicate, seq, rule }
 }
 
 /// What an entry does to the hold with this seq, if it is booked.
@@ -202,7 +207,7 @@ impl<'a, 'p> Claims<'a, 'p> {
         {
             let parties = parties(journal, root);
             if let Some(seq) = self.user_before_fees(journal, keys, &parties, uetr)? {
-                return Ok(Some(Obstacle::Booked(seq)));
+                return Ok(Some(self.booked(number, seq)));
             }
             let mut claim = |is_fee| {
                 let payers = parties.payers.iter().map(|payer| payer.bank);
@@ -217,6 +222,10 @@ impl<'a, 'p> Claims<'a, 'p> {
         let mut payers = participants.map(|name| accounts.aliases().participant(name)).peekable();
         let other = payers.peek().is_none().then(|| debited().next().map(|it| accounts.owner(it.account).0));
         self.claim(journal, keys, number, payment::payment_name(uetr, false), payers.chain(other.flatten()))
+    }
+
+    fn booked(&self, number: usize, seq: u64) -> Obstacle {
+        Obstacle::Repeats(duplicate(&self.entries[number].view, seq))
     }
 
     /// For an entry that is only a fee: one that has claimed its UETR while fees had no name of their own, and so may be the same fee.
@@ -260,9 +269,9 @@ impl<'a, 'p> Claims<'a, 'p> {
         let old_claim = self.walk(journal, keys, linked_claim(returned.key(), id))?;
         if journal.options.payment_rules.is_none() {
             self.wanted.extend(old_claim.free);
-            return Ok(old_claim.user.map(Obstacle::Booked));
+            return Ok(old_claim.user.map(|seq| self.booked(number, seq)));
         }
-        let (name, earlier_seq) = if returned.kind() == Kind::Post && !Mutant::ReturnClaimsPost.is_planted() {
+        let (name, earlier_seq) = if returned.kind() == Kind::Post {
             let found = self.held_returns.binary_search_by_key(&number, |it| it.entry as usize);
             let Ok(at) = found else { return Ok(Some(Obstacle::Unwitnessed)) };
             (self.held_returns[at].name, self.held_returns[at].earlier_seq)
@@ -272,7 +281,7 @@ impl<'a, 'p> Claims<'a, 'p> {
         };
         let Some(name) = name else { return Ok(None) };
         if let Some(seq) = old_claim.user.or(earlier_seq.filter(|seq| !self.repeats.contains(seq))) {
-            return Ok(Some(Obstacle::Booked(seq)));
+            return Ok(Some(self.booked(number, seq)));
         }
         self.claim(journal, keys, number, name, parties(journal, entry).payers.iter().map(|payer| payer.bank))
     }
@@ -290,13 +299,15 @@ impl<'a, 'p> Claims<'a, 'p> {
             // What a participant has claimed before it became an alias stays claimed.
             for former in journal.accounts.former_names(payer) {
                 if let Some(seq) = self.walk(journal, keys, payer_claim(former, name))?.user {
-                    return Ok(Some(Obstacle::Booked(seq)));
+                    return Ok(Some(self.booked(number, seq)));
                 }
             }
             let claim = payer_claim(payer, name);
             let Walked { user, free, shared_with } = self.walk(journal, keys, claim)?;
             let repeated = shared_with.and_then(|seq| self.share(journal, claim, seq, number));
-            if let Some(obstacle) = user.map(Obstacle::Booked).or(repeated.map(Obstacle::Repeated)) {
+            let repeated =
+                repeated.map(|first| Obstacle::InRequest(duplicate(&self.entries[number].view, 0), first));
+            if let Some(obstacle) = user.map(|seq| self.booked(number, seq)).or(repeated) {
                 return Ok(Some(obstacle));
             }
             let new = free.filter(|free| !self.wanted.contains(free));
@@ -307,7 +318,7 @@ impl<'a, 'p> Claims<'a, 'p> {
 
     /// Notes that an entry shares a claim with the one that has `first_seq`. Returns the number of a sharer that has the same effect.
     fn share(&mut self, journal: &Journal, claim: Marker, first_seq: u64, number: usize) -> Option<usize> {
-        journal.options.payment_rules.filter(|_| !Mutant::RepeatedInRequest.is_planted())?;
+        journal.options.payment_rules?;
         let first = self.claimants[self.claimants.binary_search_by_key(&first_seq, |(seq, _)| *seq).ok()?].1;
         let entries = self.entries;
         let link = |number: usize, kind| {
@@ -340,10 +351,7 @@ impl<'a, 'p> Claims<'a, 'p> {
             if last > journal.head.seq && self.may_share {
                 walked.shared_with.get_or_insert(last);
                 // A payment keeps the claim for all of its request. A hold may end.
-                if record.content != OF_A_HOLD
-                    || generation >= SHARED_GENERATIONS_MAX
-                    || Mutant::OnlyFirstHoldClaims.is_planted()
-                {
+                if record.content != OF_A_HOLD || generation >= SHARED_GENERATIONS_MAX {
                     return Ok(walked);
                 }
             } else if !self.repeats.contains(&last)
@@ -392,33 +400,9 @@ impl<'a, 'p> Claims<'a, 'p> {
 }
 
 /// Whether a hold is open, or something of it was posted.
-fn hold_counts(journal: &Journal, keys: &Keys, seq: u64) -> Result<bool, LedgerError> {
+pub(super) fn hold_counts(journal: &Journal, keys: &Keys, seq: u64) -> Result<bool, LedgerError> {
     let is_open = journal.holds.get(seq).is_some_and(|hold| !hold.is_expired(journal.days.date()));
     Ok(is_open || keys.find_marker(journal.id, &posted_marker(seq))?.is_some())
-}
-
-fn field(entry: &EntryView<'_>) -> &'static str {
-    if entry.kind() == Kind::Reversal { "instruction_id" } else { "uetr" }
-}
-
-/// The refusal of an entry whose reference the entry `seq` has. The leader adds that entry's key, which applying cannot read.
-pub(super) fn refusal(entry: &EntryView<'_>, seq: u64) -> Refusal {
-    let name = field(entry);
-    Refusal::new(
-        Reason::KeyConflict,
-        format!("references.{name}"),
-        format!("seq {seq} has this {name} already"),
-    )
-    .with("key", entry.key())
-    .with("seq", seq.to_string())
-    .with("duplicate_of", "")
-}
-
-/// The refusal of an entry that repeats the one with the number `first`. It has no `duplicate_of`, because neither is booked.
-pub(super) fn repetition_refusal(entry: &EntryView<'_>, first: usize) -> Refusal {
-    let name = field(entry);
-    let why = format!("entries[{first}] has the same {name}, payer, payee and amount; nothing is booked");
-    Refusal::new(Reason::KeyConflict, format!("references.{name}"), why).with("key", entry.key())
 }
 
 impl Ledger {

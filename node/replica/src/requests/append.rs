@@ -260,7 +260,7 @@ async fn ensure_allowed(group: &Arc<Group>, prepared: &Arc<PreparedCommand>) -> 
 
 /// A leader's refusal as the caller gets it.
 async fn explain_refusal(group: &Arc<Group>, request: &v1::AppendRequest, refusal: Refusal) -> Refusal {
-    if refusal.reason == Reason::KeyConflict {
+    if matches!(refusal.reason, Reason::KeyConflict | Reason::ConditionFailed) {
         return clearing::name_first_entry(group, &request.journal, refusal).await;
     }
     if fate::is_too_late(refusal.reason) {

@@ -1,13 +1,16 @@
 //! FindEntries: the entries of some business dates that have one of some references.
 //!
 //! Invariant: the answer names the dates that were searched, and has every match among them. Only a hold that is followed may be older.
+//! A request by name searches no dates.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use prost::Message;
 use tercet_ledger::payment::resolves_hold;
 use tercet_proto::limits::{
-    DEFAULT_FIND_DATES, MAX_FIND_REFERENCES, MAX_PAYLOAD_BYTES, READ_MESSAGE_BYTES, UETR_BYTES,
+    DEFAULT_FIND_DATES, MAX_FIND_REFERENCES, MAX_PAYLOAD_BYTES, MAX_RESPONSE_BYTES, READ_MESSAGE_BYTES,
+    UETR_BYTES,
 };
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -32,6 +35,10 @@ const REFERENCE_BYTES_MAX: usize = 140;
 /// Maximum number of holds whose POSTs and VOIDs one request follows.
 const FOLLOWED_HOLDS_MAX: usize = 10_000;
 
+fn has_form_of_uetr(text: &str) -> bool {
+    text.len() == UETR_BYTES && text.matches('-').count() == 4
+}
+
 /// The texts to compare with. A UETR is stored in lower case, however its sender wrote it.
 fn references_of(request: &v1::FindEntriesRequest) -> Result<HashSet<String>, Refusal> {
     let count = request.references.len();
@@ -45,8 +52,7 @@ fn references_of(request: &v1::FindEntriesRequest) -> Result<HashSet<String>, Re
         let why = "it is empty, or longer than any reference or key";
         return Err(Refusal::new(Reason::ReferenceInvalid, format!("references[{at}]"), why));
     }
-    let uetrs =
-        request.references.iter().filter(|text| text.len() == UETR_BYTES && text.matches('-').count() == 4);
+    let uetrs = request.references.iter().filter(|text| has_form_of_uetr(text));
     Ok(uetrs.map(|text| text.to_ascii_lowercase()).chain(request.references.iter().cloned()).collect())
 }
 
@@ -55,6 +61,36 @@ fn seqs_of_keys(source: &Source, references: &HashSet<String>) -> Result<Vec<u64
     // Locked for one key at a time: applying entries waits meanwhile.
     let locate = |key: &String| source.group.state().ledger().locate_key(&source.journal, key).transpose();
     references.iter().filter_map(locate).collect::<Result<_, _>>().map_err(Refusal::from)
+}
+
+/// The entries that have one of the references as their key, or have claimed it as their UETR, in their order.
+fn seqs_of_names(source: &Source, references: &HashSet<String>) -> Result<Vec<u64>, Refusal> {
+    let mut seqs = BTreeSet::from_iter(seqs_of_keys(source, references)?);
+    for uetr in references.iter().filter(|text| has_form_of_uetr(text)) {
+        seqs.extend(source.group.state().ledger().users_of_uetr(&source.journal, uetr)?);
+    }
+    Ok(seqs.into_iter().take_while(|seq| *seq <= source.dates.head).collect())
+}
+
+/// Takes the first of some entries, each with what is undone of it. Returns them, and whether they are the last.
+fn next_by_name(source: &Source, seqs: &mut Vec<u64>) -> Result<(v1::FindEntriesResponse, bool), Refusal> {
+    let (reader, mut entries, mut bytes) = (Reader::new(&source.group, &source.journal), Vec::new(), 0);
+    reader.look_up(seqs, |_, stored| {
+        if bytes < MAX_RESPONSE_BYTES / 2 {
+            let stored = stored.to_proto();
+            bytes += stored.encoded_len();
+            entries.push(stored);
+        }
+        Ok(())
+    })?;
+    seqs.drain(..entries.len());
+    for stored in &mut entries {
+        let undone = source.group.state().ledger().undone(&source.journal, stored.seq)?;
+        let undone =
+            undone.zip(stored.entry.as_ref()).map(|(undone, entry)| undone.to_proto(&entry.postings));
+        stored.undone = undone.filter(|undone| undone.by_seq <= source.dates.head);
+    }
+    Ok((v1::FindEntriesResponse { entries, ..Default::default() }, seqs.is_empty()))
 }
 
 /// FindEntries.
@@ -69,6 +105,11 @@ pub async fn find_entries<W: Forward>(
 ) -> Result<Steps<v1::FindEntriesResponse>, W::Refused> {
     let references = references_of(request).map_err(refuse)?;
     let source = open_source(replica, way, &asker, (&request.journal, request.consistency)).await?;
+    if request.by_name {
+        let look_up = move || Ok((seqs_of_names(&source, &references)?, source));
+        let (mut seqs, source) = asker.work(look_up).await.map_err(refuse)?;
+        return Ok(Steps::new(asker, move || next_by_name(&source, &mut seqs)));
+    }
     let asked = (request.from_date.as_str(), request.to_date.as_str());
     let index = replica.search.for_search(&source.journal, &source.dates);
     let (mut days, first, period) =

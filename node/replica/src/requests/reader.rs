@@ -256,7 +256,7 @@ impl<'a> Reader<'a> {
     ) -> Result<Originals, Refusal> {
         let old = outcomes.iter().filter_map(|outcome| match outcome {
             EntryOutcome::Replayed { seq } => Some(*seq),
-            EntryOutcome::New { .. } | EntryOutcome::Conflict { .. } => None,
+            EntryOutcome::New { .. } | EntryOutcome::Conflict { .. } | EntryOutcome::Doubt { .. } => None,
         });
         let seqs: BTreeSet<u64> = old.collect();
         // The request has been proposed by now. So any error that prevents its receipt leaves the outcome unknown.

@@ -12,7 +12,6 @@ use tercet_proto::v1::condition::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::settlement::Stage;
 use tercet_proto::v1::{AppendRequest, Condition, Entry};
-use tercet_storage::mutants::Mutant;
 
 use super::super::key_record::CONTENT_BYTES;
 use super::super::store::put_short;
@@ -26,7 +25,7 @@ type Currency = [u8; 3];
 pub struct HeldReturn {
     /// The number of the return in its request.
     pub entry: u32,
-    /// None: it has copied its id from the payment.
+    /// None: its id does not count.
     pub name: Option<Name>,
     /// The seq of a return that has used its id for another POST of the payment, before the journal had the payment rules.
     pub earlier_seq: Option<u64>,
@@ -45,14 +44,18 @@ impl HeldReturn {
     /// For the return with this number and `instruction_id`, which links to `post`.
     #[must_use]
     pub fn new(entry: u32, instruction_id: &str, mut post: Entry, hold: &Entry) -> Self {
-        let holds = [hold].into_iter().filter(|_| !Mutant::CopiedIdClaimed.is_planted());
-        let copied = Vec::from_iter(
-            holds.chain([&post]).flat_map(|it| &it.references).map(|ids| &*ids.instruction_id),
-        );
-        let id = payment::return_id(instruction_id, &copied);
         payment::inherit(&mut post, hold);
-        let name = id.map(|id| payment::return_name(id, &hold.key, &post.references.unwrap_or_default()));
-        Self { entry, name, earlier_seq: None }
+        let name = payment::return_name(instruction_id, &hold.key, &post.references.unwrap_or_default());
+        Self { entry, name: Some(name), earlier_seq: None }
+    }
+
+    /// The same in a journal that lacks a rule, where an id that is copied from the payment does not count.
+    #[must_use]
+    pub fn unless_copied(entry: u32, instruction_id: &str, post: Entry, hold: &Entry) -> Self {
+        let is_copied =
+            [hold, &post].iter().flat_map(|it| &it.references).any(|it| it.instruction_id == instruction_id);
+        let own = Self::new(entry, instruction_id, post, hold);
+        Self { name: own.name.filter(|_| !is_copied), ..own }
     }
 }
 
@@ -95,13 +98,20 @@ pub(in crate::ledger) enum Clause<'a> {
     JustCreated,
     /// The author is no clearing operator. The leader adds it to a request with ACCOUNT entries.
     ByWriter,
+    /// The sender knows that no entry repeats one that it only resembles.
+    NotRepeated,
 }
 
 impl<'a> Clause<'a> {
     pub(super) const fn is_condition(self) -> bool {
         !matches!(
             self,
-            Self::Repeats(_) | Self::PaymentRules | Self::HeldReturn(_) | Self::JustCreated | Self::ByWriter
+            Self::Repeats(_)
+                | Self::PaymentRules
+                | Self::HeldReturn(_)
+                | Self::JustCreated
+                | Self::ByWriter
+                | Self::NotRepeated
         )
     }
     pub(in crate::ledger) fn of(condition: &'a Condition) -> Result<Self, &'static str> {
@@ -176,6 +186,7 @@ impl<'a> Clause<'a> {
             Self::PaymentRules => out.push(8),
             Self::JustCreated => out.push(10),
             Self::ByWriter => out.push(11),
+            Self::NotRepeated => out.push(12),
             Self::HeldReturn(HeldReturn { entry, name, earlier_seq }) => {
                 let earlier_seq = earlier_seq.unwrap_or(0).to_le_bytes();
                 out.extend(
@@ -225,6 +236,7 @@ impl<'a> Clause<'a> {
             }),
             10 => Self::JustCreated,
             11 => Self::ByWriter,
+            12 => Self::NotRepeated,
             _ => return Err(INVALID),
         })
     }
@@ -257,5 +269,8 @@ pub(super) fn encode(request: &AppendRequest, covers: &[(u32, &str)]) -> Result<
         Clause::NotFinal { session, currency }.write(&mut out);
     }
     repeats.iter().for_each(|seq| Clause::Repeats(*seq).write(&mut out));
+    if request.not_repeated {
+        Clause::NotRepeated.write(&mut out);
+    }
     Ok(out)
 }

@@ -29,7 +29,7 @@ pub(super) fn send(replica: &mut Replica, request: &AppendRequest, target: Optio
     match replica.apply(Some(builder.finish())).pop().unwrap() {
         Outcome::Appended { entries, .. } => match entries.last().unwrap() {
             EntryOutcome::New { result, .. } => result.refused().map(|refused| refused.reason),
-            EntryOutcome::Conflict { .. } => DUPLICATE,
+            EntryOutcome::Conflict { .. } | EntryOutcome::Doubt { .. } => DUPLICATE,
             _ => BOOKED,
         },
         Outcome::Refused(refusal) => Some(refusal.reason),

@@ -420,7 +420,7 @@ fn seen(outcome: &Outcome) -> Expected {
                     Told::New(*seq, booking.session, result.refused())
                 }
                 EntryOutcome::Replayed { seq } => Told::Replayed(*seq),
-                EntryOutcome::Conflict { seq } => Told::Conflict(*seq),
+                EntryOutcome::Conflict { seq } | EntryOutcome::Doubt { seq } => Told::Conflict(*seq),
             };
             Expected::Entries(entries.iter().map(told).collect())
         }

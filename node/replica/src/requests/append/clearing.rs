@@ -20,6 +20,8 @@ use crate::requests::reader::look_up_in_turn;
 
 /// The metadata that names the key of the entry that has a reference already.
 const DUPLICATE_OF: &str = "duplicate_of";
+/// The same for the entry that another one may repeat.
+const MAY_REPEAT: &str = "may_repeat";
 
 /// Whether it is the amendment that lets holds state their own time-out.
 pub(super) fn permits_own_timeouts(request: &v1::AppendRequest) -> bool {
@@ -77,13 +79,14 @@ async fn keys_of(group: &Arc<Group>, journal: &str, mut seqs: Vec<u64>) -> BTree
     keys.await.unwrap_or_default()
 }
 
-/// Adds the first entry's key to the refusal of a duplicate. Other refusals stay as they are.
+/// Adds the first entry's key to the refusal of a duplicate or a doubt. Other refusals stay as they are.
 pub(super) async fn name_first_entry(group: &Arc<Group>, journal: &str, mut refusal: Refusal) -> Refusal {
-    let seq = refusal.metadata.get("seq").filter(|_| refusal.metadata.contains_key(DUPLICATE_OF));
-    let Some(seq) = seq.and_then(|seq| seq.parse().ok()) else { return refusal };
+    let name = [DUPLICATE_OF, MAY_REPEAT].into_iter().find(|name| refusal.metadata.contains_key(*name));
+    let seq = refusal.metadata.get("seq").and_then(|seq| seq.parse().ok());
+    let Some((name, seq)) = name.zip(seq) else { return refusal };
     let Some(key) = keys_of(group, journal, vec![seq]).await.remove(&seq) else { return refusal };
     refusal.message = format!("{}, under the key {}", refusal.message, quote(&key));
-    refusal.with(DUPLICATE_OF, key)
+    refusal.with(name, key)
 }
 
 /// The same for the receipts of a request that records refusals. Applying reports a duplicate there like a key that is taken.
@@ -100,8 +103,12 @@ pub(super) async fn name_first_entries(group: &Arc<Group>, journal: &str, receip
             .and_then(|seq| keys.get_key_value(&seq))
             .filter(|(_, key)| **key != receipt.key);
         if let Some(((seq, key), refused)) = first.zip(receipt.refused.as_mut()) {
-            refused.message =
-                format!("references: seq {seq} has this reference already, under the key {}", quote(key));
+            if let Some(named) = refused.metadata.get_mut(MAY_REPEAT) {
+                named.clone_from(key);
+            } else {
+                refused.message =
+                    format!("references: seq {seq} has this reference already, under the key {}", quote(key));
+            }
             refused.metadata.extend([
                 ("field".to_owned(), "references".to_owned()),
                 (DUPLICATE_OF.to_owned(), key.clone()),

@@ -10,6 +10,9 @@ use tercet_proto::v1::entry::{Body, Kind};
 
 /// The field of a request that needs level 6. An older node would drop it, or fail to apply it.
 pub(super) fn field_of_level_six(request: &v1::AppendRequest) -> Option<&'static str> {
+    if request.not_repeated {
+        return Some("not_repeated");
+    }
     request.entries.iter().find_map(|entry| match entry.body.as_ref()? {
         Body::Account(rule) if rule.role() == Role::Customer => Some("account.role"),
         Body::Amendment(it) if it.all_rules || it.default_class != 0 => Some("amendment"),
@@ -24,6 +27,7 @@ pub(super) fn takes_checked_path(request: &v1::AppendRequest) -> bool {
         || Ending::by_entry(first).is_some()
         || request.on_refusal() == OnRefusal::RefuseAllConditional
         || !request.repeats_references_of.is_empty()
+        || request.not_repeated
         || request.net_limits
 }
 

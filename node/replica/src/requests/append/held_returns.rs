@@ -10,7 +10,7 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use crate::ledger::{HeldReturn, PreparedCommand, Unhashed};
+use crate::ledger::{HeldReturn, Journal, PreparedCommand, Unhashed};
 use crate::raft::group::Group;
 use crate::replica::Replica;
 use crate::requests::reader::{Reader, look_up_in_turn};
@@ -38,8 +38,10 @@ pub(super) async fn complete(
     let Some([unique_from, rules_from]) = candidates.first().and_then(|_| rules()) else {
         return Ok(command);
     };
+    let has_all_rules = group.state().ledger().journal(&request.journal).is_some_and(Journal::has_all_rules);
     let mut returns =
-        look_up_in_turn(group, &request.journal, move |reader| read(reader, &candidates)).await?;
+        look_up_in_turn(group, &request.journal, move |reader| read(reader, &candidates, has_all_rules))
+            .await?;
     if returns.is_empty() {
         return Ok(command);
     }
@@ -56,7 +58,11 @@ fn without_payload(stored: &Unhashed<'_>) -> v1::Entry {
 }
 
 /// `candidates` are those of [`HeldReturn::candidates`].
-fn read(reader: &Reader<'_>, candidates: &[(u32, String, String)]) -> Result<Vec<Return>, Refusal> {
+fn read(
+    reader: &Reader<'_>,
+    candidates: &[(u32, String, String)],
+    has_all_rules: bool,
+) -> Result<Vec<Return>, Refusal> {
     let sum = |entry: &v1::Entry| entry.postings.iter().map(|it| i128::from(it.amount)).sum::<i128>();
     let mut posts = Vec::new();
     reader.each_target(
@@ -74,7 +80,8 @@ fn read(reader: &Reader<'_>, candidates: &[(u32, String, String)]) -> Result<Vec
         let (candidate, post) = &posts[at];
         let (number, id, _) = &candidates[*candidate];
         let hold = without_payload(stored);
-        let facts = HeldReturn::new(*number, id, post.clone(), &hold);
+        let facts = if has_all_rules { HeldReturn::new } else { HeldReturn::unless_copied };
+        let facts = facts(*number, id, post.clone(), &hold);
         returns.push(Return {
             facts,
             id: id.clone(),

@@ -77,6 +77,14 @@ pub(super) async fn receipts(
                 let refused = Some(conflict.with("seq", seq.to_string()).into_message());
                 v1::Receipt { refused, ..Default::default() }
             }
+            EntryOutcome::Doubt { seq } => {
+                // Clients know by `duplicate_of` that the receipt is not final.
+                let doubt = tercet_ledger::ledger::doubt_refusal(*seq, "some of its references")
+                    .with("duplicate_of", "");
+                let refused =
+                    Some(doubt.with("key", entry.key.as_str()).with("seq", seq.to_string()).into_message());
+                v1::Receipt { refused, ..Default::default() }
+            }
             EntryOutcome::Replayed { seq } => replayed(&originals, *seq)?,
         };
         receipts.push(v1::Receipt {
