@@ -8,8 +8,8 @@ import shutil
 from contextlib import ExitStack
 from functools import partial
 
-from kit import CITY, cases, eventually, only_story, wait_for
-from kit.importing import A, B, message
+from kit import CITY, NEXT_DAY, cases, eventually, json_lines, only_story, wait_for
+from kit.importing import A, B, message, said
 from kit.importing import pay as transfer
 from kit.protocol import HOLD, PAYMENT, POST, REVERSAL, VOID
 from kit.recovery import WITHOUT_REMOTE_SITE, Clerk, append, entry, limit, payment
@@ -116,6 +116,43 @@ def sessions(clerk, _):
     clerk.salvage("--book")
     differing = {journal.name for journal in journals if journal.instructed("sent") != journal.instructed("again")}
     assert {name.split(":")[0] for name in clerk.undecided()} == differing == {"joined", "moved"}
+
+
+def answers(clerk, _):
+    """What import has answered in the lost city holds again, and what a bank has sent again meanwhile is paid once."""
+    journal = Journal(clerk.cluster["a1"], clerk.dir, "answers", named(A, B), cap=100000)
+    monthly = transfer("T1", A, B, 1, NEXT_DAY)
+    files = {"first": transfer("T1", A, B, 1), "rejected": monthly, "monthly": monthly, "lost": transfer("T2", A, B, 2), "resent": transfer("T2", A, B, 2)}
+    for name, transaction in files.items():
+        (journal.dir / f"{name}.xml").write_text(message(name, transaction))
+
+    def imports(name, flag=None):
+        flags = [flag, f"{name}.xml"] if flag else []
+        (status,) = said(json_lines(journal.tercet("import", f"{name}.xml", "--any-sender", "--json", *flags, code=(0, 6))[0]))
+        return status.split()[0]
+
+    assert imports("first") == "ACSP"
+    clerk.cut_off_remote()
+    assert imports("lost") == "ACSP"
+    journal.tercet("day", "cut", "--closing", journal.date, "--next", NEXT_DAY)
+    assert [imports("rejected"), imports("rejected", "--reject"), imports("monthly", "--not-repeated")] == ["PDNG", "RJCT", "ACSP"]
+    clerk.lose_the_city()
+    assert imports("resent") == "ACSP"
+    for _ in range(2):
+        clerk.salvage("--book", code=0)
+        assert [imports("rejected"), imports("monthly"), clerk.balances("answers")[B]] == ["RJCT", "ACSP", 4_00]
+
+
+def parts(clerk, send):
+    """Two POSTs of one request are paid as parts, because their hold is voided meanwhile."""
+    (hold,) = send("unique", payment("hold", kind=HOLD, uetr=1))
+    clerk.cut_off_remote()
+    send("unique", payment("first", 30, POST, target=hold), payment("second", 50, POST, target=hold))
+    clerk.lose_the_city()
+    send("unique", entry("void", VOID, target=hold))
+    for _ in range(2):
+        clerk.salvage("--book", "--rebook", code=0)
+        assert clerk.paid("unique") == {"unique": 80}
 
 
 def target(clerk, send):
@@ -233,7 +270,7 @@ def early(clerk, send):
     assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 120}
 
 
-CASES = {case.__name__: case for case in (doubts, sessions, target, gap, gone, latest, fenced, early)}
+CASES = {case.__name__: case for case in (doubts, sessions, answers, parts, target, gap, gone, latest, fenced, early)}
 
 
 @cases(*CASES, long=CASES, flag="--only")

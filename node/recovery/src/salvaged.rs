@@ -54,6 +54,9 @@ pub struct Salvaged {
     /// In a journal with unique references: the keys of the entries whose references it may use again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repeats_references_of: Vec<String>,
+    /// Its sender had confirmed that it repeats no entry that it only resembles.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_repeated: bool,
 }
 
 /// A request with net limits.
@@ -156,6 +159,7 @@ mod tests {
             had_conditions: false,
             why: None,
             repeats_references_of: Vec::new(),
+            not_repeated: false,
         };
         let new = salvaged(Evidence::Possible, Now::New);
         let line = new.to_line(r#"{"key":"k"}"#).expect("JSON");

@@ -15,7 +15,7 @@ use tercet_proto::v1::salvage_report::Pending;
 use tercet_replica::succession::salvage::{Evidence, History};
 
 use super::decide::{Action, Decisions, ask, name_of};
-use super::outcome::{Judge, all_rules, sets_timeout};
+use super::outcome::{Judge, all_rules, is_rejection, sets_timeout};
 use super::output::Output;
 use super::present::Listed;
 use super::repeat::is_repeated;
@@ -72,7 +72,11 @@ impl Pass<'_> {
         let is_due = |action: &Action| matches!(action, Action::Book(_));
         if let Some(at) = actions.iter().position(is_due) {
             let has_sessions = journal.is_some_and(|journal| journal.days() == v1::DaysRule::Sessions);
-            let obstacle = if self.halted.contains(&name) || ends_session && self.incomplete.contains(&name) {
+            let has_all_rules = journal.is_some_and(|journal| journal.all_rules_from > 0);
+            let obstacle = if request.iter().all(|line| is_rejection(&line.old.entry)) {
+                // It waits for nothing: until it is back, an import can book its transaction.
+                self.append(&request, &actions, false).await?
+            } else if self.halted.contains(&name) || ends_session && self.incomplete.contains(&name) {
                 Some((
                     at,
                     Action::Wait("the entries of an earlier session have to be decided first".to_owned()),
@@ -85,7 +89,7 @@ impl Pass<'_> {
                 let why = "it would be booked in another session, and instructions may have been sent for one of the two";
                 Some((moved, ask(&request[moved].old, why, "--accept")))
             } else {
-                self.append(&request, &actions).await?
+                self.append(&request, &actions, has_all_rules).await?
             };
             for (at, action) in actions.iter_mut().enumerate().filter(|(_, action)| is_due(action)) {
                 *action = match &obstacle {
@@ -154,10 +158,12 @@ impl Pass<'_> {
     }
 
     /// Appends the entries that are due. If the journal refuses them, returns the position of the one at fault, with the question about it.
+    /// The review has raised each doubt about the new history, and the lost one has answered the others, so `not_repeated` may be set.
     async fn append(
         &mut self,
         request: &[Line],
         actions: &[Action],
+        not_repeated: bool,
     ) -> Result<Option<(usize, Action)>, Error> {
         let due = actions.iter().enumerate().filter_map(|(at, action)| {
             if let Action::Book(entry) = action { Some((at, (**entry).clone())) } else { None }
@@ -176,6 +182,7 @@ impl Pass<'_> {
             net_limits: first.net_request.is_some() && !first.had_conditions,
             repeats_references_of: repeated_seqs(self.client, request.iter().map(|line| &line.old.salvaged))
                 .await?,
+            not_repeated,
             ..Default::default()
         };
         // The lost history has taken this step, and the entries before it are decided. Otherwise the recovery could never end.

@@ -11,7 +11,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Left;
 use tercet_replica::succession::salvage::Evidence;
 
-use super::outcome::{Old, transaction_of};
+use super::outcome::{Old, is_rejection, transaction_of};
 use super::repeat::{Repeats, is_repeated};
 use super::survey::Line;
 use crate::salvaged::Recorded;
@@ -188,8 +188,12 @@ impl Decisions {
                 return ask(old, &why, "");
             }
             (Some(entry), _) => (entry, Some("--accept")),
-            // The date of a decision means nothing.
-            (_, Some(entry)) if entry.key == old.entry.key && question_of(entry).is_some() => (entry, None),
+            // The date of a decision or of a rejection means nothing.
+            (_, Some(entry))
+                if entry.key == old.entry.key && (question_of(entry).is_some() || is_rejection(entry)) =>
+            {
+                (entry, None)
+            }
             (_, Some(entry)) => (entry, (!self.rebook).then_some("--rebook")),
             _ if verdict.now == Now::New => (&old.entry, None),
             _ => return ask(old, &why, ""),

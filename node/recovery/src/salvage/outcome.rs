@@ -1,12 +1,13 @@
 //! Compares what the lost city made of an entry with what the journal has made of it since. Pure.
 //!
 //! A recorded refusal is final for its key, so what was booked then and is refused now can only be booked under another one. The keys of a
-//! transaction are its *attempts*. For an imported one they are those that `tercet import` tries, so a bank that sends it again finds it.
+//! transaction are its *attempts*. For an imported one they are those that `tercet import` tries, so the same message finds it.
 //!
 //! Invariant: an attempt is offered only if refused entries have all those before it, so at most one is ever booked.
 
 mod conversion;
 mod doubts;
+mod rejections;
 mod timeouts;
 
 use std::collections::{HashMap, HashSet};
@@ -15,6 +16,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tercet_base::hex::encode as hex;
 use tercet_clearing::participants::Banks;
+use tercet_ledger::identity::{Label, Origin};
+use tercet_ledger::records::IMPORTED;
 use tercet_proto::canonical::{EntryHasher, sha256};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
@@ -22,6 +25,7 @@ use tercet_proto::v1::fate::State;
 use tercet_replica::succession::salvage::Evidence;
 
 pub(super) use self::conversion::all_rules;
+pub(super) use self::rejections::{as_refusal, is_rejection};
 use self::timeouts::LostHolds;
 pub(super) use self::timeouts::{is_timeout, sets_timeout};
 use crate::salvaged::now::{Dates, Now, has_import_suffix, now};
@@ -29,8 +33,8 @@ use crate::salvaged::{Outcome, Outcomes, Recorded, Salvaged};
 
 /// The last suffix that `tercet import` tries.
 const LAST_ATTEMPT: u8 = 9;
-/// The beginning of the key under which a refused entry is booked again.
-pub(super) const REBOOKED: &str = "rebooked:";
+/// The beginning of the key under which a refused entry is booked again, behind its label.
+const REBOOKED: &str = "rebooked:";
 
 /// An entry of the lost city.
 pub(super) struct Old {
@@ -113,11 +117,21 @@ pub(super) struct Verdict {
 }
 
 pub(super) fn is_imported(key: &str) -> bool {
-    key.starts_with("iso:")
+    key.starts_with(IMPORTED)
 }
 
 fn first_attempt(key: &str) -> &str {
     key.rsplit_once(':').filter(|_| has_import_suffix(key)).map_or(key, |(first, _)| first)
+}
+
+fn rebooked_stem(key: &str, label: Option<Label>) -> String {
+    format!("{}{REBOOKED}{}", label.map_or("", Label::prefix), hex(&sha256(key.as_bytes())[..16]))
+}
+
+/// The hash in a key that salvage has made.
+pub(super) fn rebooked_hash(key: &str) -> Option<&str> {
+    let unlabelled = key.strip_prefix(Label::of(key).map_or("", Label::prefix))?;
+    Some(unlabelled.strip_prefix(REBOOKED)?.split_once(':')?.0)
 }
 
 /// The keys of a transaction, in the order in which they are tried. They never change: a later salvage must find what was rebooked.
@@ -127,15 +141,14 @@ pub(super) fn attempt_keys(key: &str) -> impl Iterator<Item = String> + use<> {
     let stem = if is_imported(key) && first.len() <= 62 {
         first.clone()
     } else {
-        format!("{REBOOKED}{}", hex(&sha256(key.as_bytes())[..16]))
+        rebooked_stem(key, Label::of(key))
     };
     std::iter::once(first).chain((2..=LAST_ATTEMPT).map(move |attempt| format!("{stem}:{attempt}")))
 }
 
 /// Names a transaction, whichever of its attempts has this key.
 pub(super) fn transaction_of(key: &str) -> String {
-    let rebooked = key.strip_prefix(REBOOKED).and_then(|rest| rest.split_once(':'));
-    rebooked.map_or_else(|| hex(&sha256(first_attempt(key).as_bytes())[..16]), |(hash, _)| hash.to_owned())
+    rebooked_hash(key).map_or_else(|| hex(&sha256(first_attempt(key).as_bytes())[..16]), str::to_owned)
 }
 
 pub(super) fn content_hash(entry: &v1::Entry) -> Option<Bytes> {
@@ -230,6 +243,8 @@ pub(super) struct Judge {
     missing_holds: HashMap<(String, String), v1::Entry>,
     /// The keys of the PAYMENTs in place of lost POSTs, by journal and hold.
     paid_instead: HashMap<(String, String), Vec<String>>,
+    /// How many POSTs a lost request has, by journal, request and hold.
+    posts: HashMap<(String, (u64, u32), String), usize>,
     /// The postings of the lost reversals that are still to be booked, by journal and target.
     reversing: HashMap<(String, String), Vec<v1::Posting>>,
     /// By journal.
@@ -274,9 +289,14 @@ impl Judge {
             return;
         }
         self.holds.entry(salvaged.journal.clone()).or_default().foresee(old);
+        if let Some((request, link)) =
+            old.request.zip(entry.link.as_ref()).filter(|_| entry.kind() == Kind::Post)
+        {
+            *self.posts.entry((salvaged.journal.clone(), request, link.key.clone())).or_default() += 1;
+        }
         if let Some(Body::Settlement(lost)) = &entry.body {
             self.settled.insert((salvaged.journal.clone(), lost.session, lost.currency.clone()));
-        } else if has_import_suffix(&entry.key) {
+        } else if has_import_suffix(&entry.key) && !is_rejection(entry) {
             let first = first_attempt(&entry.key).to_owned();
             self.resent.insert((salvaged.journal.clone(), first), entry.postings.clone());
         }
@@ -298,6 +318,9 @@ impl Judge {
         let Some(dates) = dates.filter(|_| salvaged.evidence != Evidence::Refused) else {
             return (!is_timeout(entry)).then_some(by_key);
         };
+        if is_rejection(entry) {
+            return Some(self.of_rejection(old, dates, holders, has_same_content == Some(true)));
+        }
         let verdict = self.of_booked(old, dates, holders, by_key);
         let verdict = self.review(old, dates, holders, verdict);
         if is_timeout(entry) {
@@ -354,13 +377,14 @@ impl Judge {
             .link
             .as_ref()
             .and_then(|link| self.replaced.get(&(salvaged.journal.clone(), link.key.clone())));
-        if target.is_some() && is_imported(&entry.key) {
-            // The key of an imported return follows from that of its payment.
+        // A key of the releases up to 0.5.0 has no origin. Then that of a return follows from that of its payment.
+        let has_origin = Origin::of(&entry.key).is_some();
+        if is_imported(&entry.key) && target.is_some_and(|instead| instead.is_none() || !has_origin) {
             return Verdict { now: Now::ImportAgain, ..by_key };
         }
-        // An import's key stands for the transaction, whichever message has brought it.
-        let is_first_import = is_imported(&entry.key) && !has_import_suffix(&entry.key);
-        let is_ours = |stored: &&v1::StoredEntry| is_first_import || is_same_transaction(entry, stored);
+        // Those releases have also given a suffix to another message with the same transaction.
+        let is_transaction = has_origin || is_imported(&entry.key) && !has_import_suffix(&entry.key);
+        let is_ours = |stored: &&v1::StoredEntry| is_transaction || is_same_transaction(entry, stored);
         let refused = holders.all().filter(|stored| stored.refused.is_some()).find(is_ours);
         if refused.is_none() && target.is_none() {
             return by_key;
@@ -372,7 +396,13 @@ impl Judge {
             // A line that is present is sent, and its key is free.
             Some(_) if own.is_none() => by_key,
             Some(booked) => self.of_booked_twice(old, booked, booked.entry.clone()),
-            None => Verdict::of(Now::Conflict, old, refused.or(own), rebook(entry, target, dates, holders)),
+            None => match rebook(entry, target, dates, holders) {
+                // The lost history had those rejections, too, and an operator has lifted them.
+                Some(same) if same == *entry && holders.all().flat_map(|it| &it.entry).all(is_rejection) => {
+                    Verdict::new(Now::New, None)
+                }
+                instead => Verdict::of(Now::Conflict, old, refused.or(own), instead),
+            },
         }
     }
 

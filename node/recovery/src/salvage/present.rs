@@ -22,8 +22,8 @@ use tercet_proto::v1::{Consistency, DaysRule, LateRule};
 use tercet_proto::views::NodeView;
 
 use super::outcome::{
-    Holders, Old, REBOOKED, all_rules, attempt_keys, is_imported, is_timeout, sets_timeout, stands_for,
-    transaction_of,
+    Holders, Old, all_rules, as_refusal, attempt_keys, is_imported, is_rejection, is_timeout, rebooked_hash,
+    sets_timeout, stands_for, transaction_of,
 };
 use crate::control::{Control, is_damage, open_late_session};
 use crate::error::Error;
@@ -112,7 +112,10 @@ impl Journal {
     }
 
     fn note(&mut self, stored: &v1::StoredEntry) {
-        let Some(entry) = stored.entry.as_ref().filter(|_| stored.refused.is_none()) else { return };
+        let Some(entry) = stored.entry.as_ref().filter(|it| stored.refused.is_none() && !is_rejection(it))
+        else {
+            return;
+        };
         let transaction = transaction_of(&entry.key);
         let is_new = self.old_seq(stored).is_none();
         self.refused.entry(transaction.clone()).and_modify(|is_booked| *is_booked = is_new);
@@ -129,7 +132,7 @@ impl Journal {
                 self.others.entry(topic).and_modify(|others| others.push(stored.clone()));
             }
         }
-        if entry.key.starts_with(REBOOKED) || self.rebooked.contains_key(&transaction) {
+        if rebooked_hash(&entry.key).is_some() || self.rebooked.contains_key(&transaction) {
             self.rebooked.entry(transaction).or_default().push(stored.clone());
         }
     }
@@ -189,13 +192,13 @@ impl<'a> Present<'a> {
         journal
             .posted
             .extend(entry.link.iter().filter(|_| entry.kind() == Kind::Post).map(|link| link.key.clone()));
-        if matches!(old.then, Recorded::Booked { .. }) || old.is_behind_gap {
+        if (matches!(old.then, Recorded::Booked { .. }) || old.is_behind_gap) && !is_rejection(entry) {
             journal.lost.insert(transaction_of(&entry.key), (old.salvaged.seq, entry.clone()));
         }
-        if matches!(old.then, Recorded::Refused { .. }) {
+        if matches!(old.then, Recorded::Refused { .. }) || is_rejection(entry) {
             journal.refused.insert(transaction_of(&entry.key), false);
         }
-        if entry.key.starts_with(REBOOKED) {
+        if rebooked_hash(&entry.key).is_some() {
             journal.rebooked.entry(transaction_of(&entry.key)).or_default();
         }
     }
@@ -281,10 +284,15 @@ impl<'a> Present<'a> {
     }
 
     async fn by_key(&self, journal: &str, key: &str) -> Result<Lookup, Error> {
-        match self.listed.get(&(journal.to_owned(), key.to_owned())) {
-            Some(stored) => Ok(Lookup::Found(Box::new(stored.clone()))),
-            None => self.get(journal, By::Key(key.to_owned())).await,
-        }
+        let found = match self.listed.get(&(journal.to_owned(), key.to_owned())) {
+            Some(stored) => Lookup::Found(Box::new(stored.clone())),
+            None => self.get(journal, By::Key(key.to_owned())).await?,
+        };
+        Ok(if let Lookup::Found(stored) = found {
+            Lookup::Found(Box::new(as_refusal(*stored)))
+        } else {
+            found
+        })
     }
 
     /// Looks a lost entry up.

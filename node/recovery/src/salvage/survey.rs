@@ -199,6 +199,7 @@ impl From<Found> for Old {
             had_conditions: found.has_conditions(),
             why: None,
             repeats_references_of: found.repeats_references_of().to_vec(),
+            not_repeated: found.is_not_repeated(),
             journal: found.journal.clone(),
         };
         Self {

@@ -5,6 +5,7 @@
 //!
 //! Invariant: an entry that may have been refused, or may be booked already under another key, is only ever offered as `doubtful`.
 
+use tercet_ledger::identity::{Form, Label, Origin};
 use tercet_ledger::payment::{agrees, is_given, return_id, strongest_reference};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -13,7 +14,9 @@ use tercet_proto::v1::fate::State;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
-use super::{Holders, Judge, Old, Verdict, attempt_keys, has_same_effect, is_imported, rebook};
+use super::{
+    Holders, Judge, Old, Verdict, attempt_keys, has_same_effect, is_imported, rebook, rebooked_stem,
+};
 use crate::salvaged::now::{Dates, Now};
 
 /// A POST's own references, with its hold's in place of those that it lacks.
@@ -49,6 +52,16 @@ fn covers(left: &[v1::Posting], wanted: &[v1::Posting], same_side: bool) -> bool
 
 fn has_expired(hold: &v1::Entry, dates: &Dates) -> bool {
     !hold.expires_on.is_empty() && hold.expires_on < dates.open
+}
+
+/// Whether two imported payments have one sender, type of message and date, as far as their keys tell. Rows may have been edited.
+fn have_one_origin(one: &v1::Entry, other: &v1::Entry) -> bool {
+    let has_date = one.business_date == other.business_date;
+    match [one, other].map(|it| Origin::of(&it.key)) {
+        [Some(one), Some(other)] => one == other && one.form != Form::Row && (one.date.is_some() || has_date),
+        [None, None] => false,
+        _ => has_date,
+    }
 }
 
 impl Holders {
@@ -108,7 +121,9 @@ impl Holders {
             let (ids, theirs) = (other.references.as_ref()?, self.banks.parties(other));
             let same = |own, other| agrees(own, other) == Some(true);
             if !parties.has_payer_of(&theirs) {
-                return None;
+                let is_received =
+                    pays(entry) && pays(other) && same(&own.uetr, &ids.uetr) && parties.has_payee_of(&theirs);
+                return is_received.then_some((other, false));
             } else if entry.kind() == Kind::Reversal && other.kind() == Kind::Reversal {
                 let is_linked = self.linked(entry, Kind::Reversal).any(|linked| linked.key == other.key);
                 // The POSTs of one payment have different keys, and a return may be divided among them in another way.
@@ -125,11 +140,20 @@ impl Holders {
                     _ => None,
                 };
             }
-            let has_uetr = same(&own.uetr, &ids.uetr);
-            let has_id = same(&own.transaction_id, &ids.transaction_id)
-                || same(&own.end_to_end_id, &ids.end_to_end_id);
-            (pays(entry) && pays(other) && (has_uetr || has_id && parties.pays_like(&theirs)))
-                .then_some((other, has_uetr))
+            let (has_uetr, has_tx_id) =
+                (same(&own.uetr, &ids.uetr), same(&own.transaction_id, &ids.transaction_id));
+            let is_alike =
+                (has_tx_id || same(&own.end_to_end_id, &ids.end_to_end_id)) && parties.pays_like(&theirs);
+            let has_id_in_file = has_tx_id && is_imported(&entry.key) && is_imported(&other.key);
+            let differ = [(&own.uetr, &ids.uetr), (&own.end_to_end_id, &ids.end_to_end_id)]
+                .into_iter()
+                .any(|(own, other)| agrees(own, other) == Some(false));
+            let is_sent_again = has_id_in_file && is_alike && !differ && have_one_origin(entry, other);
+            let [own_type, other_type] = [entry, other].map(|it| Origin::of(&it.key)?.form.message());
+            let may_be_cover = own_type.zip(other_type).is_some_and(|(own, other)| own != other);
+            let may_be_corrected = has_id_in_file && !differ && entry.business_date == other.business_date;
+            (pays(entry) && pays(other) && (has_uetr || is_alike || may_be_corrected))
+                .then_some((other, has_uetr && !may_be_cover || is_sent_again))
         });
         found.reduce(|first, next| if next.1 && !first.1 { next } else { first })
     }
@@ -193,7 +217,7 @@ impl Judge {
         {
             return verdict.moot("its session or business date has ended already");
         }
-        // An import's key stands for the transaction, whichever message has brought it. A return's key may follow its payment's.
+        // The same message has the same key, and another one the same references.
         if is_imported(&entry.key) {
             let duplicate =
                 holders.duplicate_of(entry).filter(|(_, is_sure)| *is_sure).map(|(other, _)| other);
@@ -303,7 +327,7 @@ impl Judge {
         }
         let references = inherit(entry.references.as_ref(), hold.references.as_ref());
         let payment = v1::Entry { kind: Kind::Payment.into(), link: None, references, ..entry.clone() };
-        let payment = rebook(&payment, None, dates, holders);
+        let payment = rebook(&payment, None, dates, holders).map(|it| self.labelled(old, it, holders));
         if !posts.is_empty() {
             let why = format!(
                 "it posted {} of the hold {name}, which has been posted again since: {posts}. That may be the same payment",
@@ -326,6 +350,23 @@ impl Judge {
             let why = format!("its hold {name} {end}, so it can only be booked as a PAYMENT");
             Verdict { why: Some(why), ..Verdict::of(Now::Conflict, old, holders.own.as_ref(), payment) }
         }
+    }
+
+    /// Gives the PAYMENT in place of a POST the label that its link has stood for: its hold's, or that of a part if its request has
+    /// several POSTs of that hold.
+    fn labelled(&self, post: &Old, mut payment: v1::Entry, holders: &Holders) -> v1::Entry {
+        let hold = post.entry.link.as_ref().map_or("", |link| &link.key);
+        let posts =
+            post.request.and_then(|it| self.posts.get(&(post.salvaged.journal.clone(), it, hold.to_owned())));
+        let label = Label::of(hold).or((posts > Some(&1)).then_some(Label::Part));
+        let has_ids = payment
+            .references
+            .as_ref()
+            .is_some_and(|ids| is_given(&ids.uetr) || is_given(&ids.transaction_id));
+        if holders.has_all_rules && has_ids && label.is_some() && Label::of(&payment.key).is_none() {
+            payment.key = format!("{}:2", rebooked_stem(&post.entry.key, label));
+        }
+        payment
     }
 
     fn of_reversal(&mut self, old: &Old, holders: &Holders, verdict: Verdict) -> Verdict {

@@ -48,6 +48,7 @@ fn old(stored: &v1::StoredEntry) -> Old {
         had_conditions: false,
         why: None,
         repeats_references_of: Vec::new(),
+        not_repeated: false,
         entry_hash: None,
         content_hash: hex(&stored.content_hash),
         recorded_at: String::new(),
@@ -73,7 +74,7 @@ fn old(stored: &v1::StoredEntry) -> Old {
 /// The verdicts on the entries of the lost city that are listed.
 fn verdicts(then: &[v1::StoredEntry], now: &[v1::StoredEntry], open: &str) -> Vec<Verdict> {
     let (mut judge, dates) = (Judge::default(), Dates { open: open.into(), ..Dates::default() });
-    let find = |key: &str| now.iter().find(|stored| outcome_of(stored).key == key).cloned();
+    let find = |key: &str| now.iter().find(|stored| outcome_of(stored).key == key).cloned().map(as_refusal);
     then.iter().for_each(|stored| judge.foresee(&old(stored)));
     let decide = |old: Old| {
         let attempts = attempt_keys(&old.entry.key).map_while(|key| find(&key)).collect();
@@ -127,6 +128,57 @@ fn an_imported_payment_is_a_conflict_until_it_is_booked_as_often_as_its_bank_was
             verdicts.iter().map(|it| (it.now, it.rebook.as_ref().map_or("", |entry| &entry.key))).collect();
         assert_eq!(found, expected.as_slice(), "{then:?}\n{now:?}");
     }
+}
+
+const MESSAGE: &str = "iso:8.20260105.0000abcd.ab";
+
+fn rejection(key: &str, why: &'static str) -> v1::StoredEntry {
+    let (kind, business_date) = (Kind::Note.into(), TODAY.into());
+    booked(v1::Entry { key: key.into(), kind, business_date, payload: why.into(), ..Default::default() })
+}
+
+#[test]
+fn a_rejection_comes_back_and_is_never_taken_for_its_payment() {
+    let second = format!("{MESSAGE}:2");
+    let (paid, lifted) = (booked(pay(MESSAGE, "M", 5)), booked(pay(&second, "M", 5)));
+    let (rejected, again) = (rejection(MESSAGE, "AM05"), rejection(MESSAGE, "RC01"));
+    let undone = v1::StoredEntry { undone: Some(v1::Undone { by_seq: 9, left: Vec::new() }), ..paid.clone() };
+    for (then, now, expected) in [
+        (vec![&rejected], vec![], "New".to_owned()),
+        (vec![&rejected], vec![&rejected], "Present".into()),
+        (vec![&rejected], vec![&again], "moot".into()),
+        (vec![&rejected], vec![&paid], "Conflict".into()),
+        (vec![&rejected], vec![&undone], "moot".into()),
+        (vec![&paid], vec![&rejected], format!("Conflict {second}")),
+        (vec![&paid], vec![&rejected, &lifted], format!("Present {second}")),
+        (vec![&rejected, &lifted], vec![], "New, ImportAgain".into()),
+        (vec![&rejected, &lifted], vec![&rejected], "Present, New".into()),
+        (vec![&rejected, &lifted], vec![&paid], "moot, moot".into()),
+    ] {
+        let [then, now] = [then, now].map(|all| Vec::from_iter(all.into_iter().cloned()));
+        let words = verdicts(&then, &now, TODAY).into_iter().map(|it| match it.rebook {
+            _ if it.is_moot => "moot".to_owned(),
+            Some(instead) => format!("{:?} {}", it.now, instead.key),
+            None => format!("{:?}", it.now),
+        });
+        assert_eq!(words.collect::<Vec<_>>().join(", "), expected, "{then:?}\n{now:?}");
+    }
+    let late = verdicts(&[rejected], &[], "2026-01-06").remove(0);
+    assert_eq!((late.now, late.rebook.map(|it| it.business_date)), (Now::New, Some("2026-01-06".into())));
+}
+
+#[test]
+fn a_rebooked_entry_keeps_its_label_and_an_imported_return_its_key() {
+    let (fee, payment) = (pay("tercet-fee:1", "M", 5), pay(MESSAGE, "M", 5));
+    let back = reversal("iso:4.20260105.0000abcd.cd", &payment);
+    let then = [&fee, &payment, &back].map(|it| booked(it.clone()));
+    let listed = verdicts(&then, &[refused(fee), refused(payment)], TODAY);
+    let [fee, payment, returned] = [0, 1, 2].map(|at| listed[at].rebook.clone().unwrap());
+    assert_eq!(
+        (Label::of(&fee.key), transaction_of(&fee.key)),
+        (Some(Label::Fee), transaction_of("tercet-fee:1"))
+    );
+    assert_eq!(returned, reversal(&back.key, &payment));
 }
 
 #[test]

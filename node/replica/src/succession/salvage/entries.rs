@@ -42,6 +42,7 @@ pub(super) struct Request {
     /// Its hash, if it had net limits or conditions.
     net: Option<Hash>,
     has_conditions: bool,
+    is_not_repeated: bool,
     /// The keys of the entries whose references it may use again.
     repeats: Vec<String>,
 }
@@ -52,6 +53,7 @@ impl Request {
             atomic: (!append.records_refusals()).then_some(place),
             net: append.netted().or(append.conditional()).map(sha256),
             has_conditions: append.conditional().is_some(),
+            is_not_repeated: append.is_not_repeated(),
             repeats: Vec::new(),
         }
     }
@@ -206,6 +208,12 @@ impl Found {
     #[must_use]
     pub fn repeats_references_of(&self) -> &[String] {
         &self.request.repeats
+    }
+
+    /// Whether its request had answered all doubts about repetitions.
+    #[must_use]
+    pub const fn is_not_repeated(&self) -> bool {
+        self.request.is_not_repeated
     }
 
     /// Whether records before it are lost, and no checkpoint has their effects. Then nobody can tell whether it was booked or refused.

@@ -1,0 +1,60 @@
+//! Judges the NOTEs that import keeps under the keys of the transactions that it has rejected.
+//!
+//! Invariant: such a NOTE in the journal counts as a recorded refusal, and never as its transaction.
+
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+
+use super::{Holders, Judge, Old, Verdict, first_attempt, is_imported, is_undone, outcome_of};
+use crate::salvaged::now::{Dates, Now};
+use crate::salvaged::{Outcome, Outcomes, Recorded};
+
+/// The status that the bank was told.
+const REJECTED: &str = "RJCT";
+
+pub(in crate::salvage) fn is_rejection(entry: &v1::Entry) -> bool {
+    entry.kind() == Kind::Note && is_imported(&entry.key)
+}
+
+/// Marks a rejection as refused. Other entries stay as they are.
+pub(in crate::salvage) fn as_refusal(mut stored: v1::StoredEntry) -> v1::StoredEntry {
+    if stored.entry.as_ref().is_some_and(is_rejection) {
+        stored.refused.get_or_insert_with(|| v1::Refusal { reason: REJECTED.into(), ..Default::default() });
+    }
+    stored
+}
+
+impl Judge {
+    /// Of a lost rejection. `is_same`: the journal has this very NOTE.
+    pub(super) fn of_rejection(&self, old: &Old, dates: &Dates, holders: &Holders, is_same: bool) -> Verdict {
+        let (entry, own) = (&old.entry, holders.own.as_ref());
+        let by_key = Verdict::new(if is_same { Now::Present } else { Now::New }, own);
+        let was_booked_later =
+            self.resent.contains_key(&(old.salvaged.journal.clone(), first_attempt(&entry.key).to_owned()));
+        match holders.booked() {
+            _ if is_same => by_key,
+            _ if holders.is_unreadable => Verdict::doubt(
+                old,
+                "its transaction has an entry that lies in a hole, and may be booked".into(),
+                None,
+            ),
+            _ if own.is_some_and(|own| own.refused.is_some()) => {
+                by_key.moot("its transaction has been rejected again")
+            }
+            Some(booked) if was_booked_later || is_undone(booked) => {
+                by_key.moot("its transaction has ended as in the lost history")
+            }
+            Some(booked) => {
+                let then =
+                    Outcome { key: entry.key.clone(), result: Recorded::Refused { reason: REJECTED.into() } };
+                let outcomes = Some(Outcomes { then, now: Some(outcome_of(booked)) });
+                Verdict { outcomes, ..Verdict::new(Now::Conflict, Some(booked)) }
+            }
+            // Its date means nothing.
+            None => {
+                let moved = || v1::Entry { business_date: dates.open.clone(), ..entry.clone() };
+                Verdict { rebook: dates.is_closed_for(entry).then(moved), ..by_key }
+            }
+        }
+    }
+}
