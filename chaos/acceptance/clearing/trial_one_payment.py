@@ -97,8 +97,8 @@ def fees(cluster, dir):
 def batches(cluster, dir):
     """The lines of a batch are one request by chance, so a second line with a UETR is refused."""
     j = House(cluster["a1"], dir, "batches")
-    assert "same UETR and postings" in j.append(*[entry((A, -100_00), (B, 100_00))] * 2, code=3)
-    assert "shared-uetr" in j.append(entry((A, -100_00), (B, 100_00)), entry((A, -100_01), (B, 100_01)), code=3)
+    for amount in (100_00, 100_01):
+        assert "tercet-part:" in j.append(entry((A, -100_00), (B, 100_00)), entry((A, -amount), (B, amount)), code=3)
 
 
 def senders_words(cluster, dir):

@@ -284,18 +284,19 @@ def a_writer_keeps_wallets(books):
     books.refuses("pay w1 w2 10.00 CNY --key gift", "is not paid again", EXIT_IN_PART, who=WRITER)
 
 
-def two_lines_with_one_uetr_are_a_doubt_unless_one_is_a_fee(books):
+def two_lines_with_one_uetr_need_labels(books):
     books.open().run("account declare fees --role internal --fees")
 
-    def write(number, *payees):
+    def write(number, **labels):
         more = {"business_date": DAY, "references": {"uetr": f"7e2ce700-0000-4000-8000-00000000000{number}"}}
-        (books.dir / "in.ndjson").write_text("".join(json.dumps(payment(f"{number}-{payee}", A, payee, 1_00, **more)) + "\n" for payee in payees))
+        (books.dir / "in.ndjson").write_text("".join(json.dumps(payment(f"{label}{number}-{to}", A, to, 1_00, **more)) + "\n" for to, label in labels.items()))
 
-    write(1, B, "fees")
+    write(1, **{B: ""}, fees="tercet-fee:")
     books.run("append --file in.ndjson", who=WRITER)
-    write(2, B, C)
-    books.refuses("append --file in.ndjson", "--anyway=shared-uetr", EXIT_REFUSED, who=WRITER)
-    books.run("append --file in.ndjson" + anyway("shared-uetr"), who=WRITER)
+    write(2, **{B: "", C: ""})
+    books.refuses("append --file in.ndjson", "tercet-part:", EXIT_REFUSED, who=WRITER)
+    write(2, **{B: "tercet-part:", C: "tercet-part:"})
+    books.run("append --file in.ndjson", who=WRITER)
     books.refuses("append --file in.ndjson", "2 known", 0, who=WRITER)
 
 
@@ -522,7 +523,7 @@ STORIES = [
     zero_values_give_every_rule,
     a_journal_without_sessions_schedules_nothing_and_its_class_can_be_raised,
     a_writer_keeps_wallets,
-    two_lines_with_one_uetr_are_a_doubt_unless_one_is_a_fee,
+    two_lines_with_one_uetr_need_labels,
     a_mistyped_access_table_is_refused,
     only_a_mistyped_cut_off_needs_an_override,
     a_cut_file_and_a_preview_take_nothing,

@@ -25,7 +25,6 @@ const HOLIDAYS_IN_A_ROW: usize = 2;
 pub enum Doubt {
     SkippedDays,
     FutureDate,
-    SharedUetr,
     InheritedHold,
     SimilarAccount,
     NoFloor,
@@ -63,7 +62,6 @@ pub enum Doubt {
 const NAMES: &[(Doubt, &str)] = &[
     (Doubt::SkippedDays, "skipped-days"),
     (Doubt::FutureDate, "future-date"),
-    (Doubt::SharedUetr, "shared-uetr"),
     (Doubt::InheritedHold, "inherited-hold"),
     (Doubt::SimilarAccount, "similar-account"),
     (Doubt::NoFloor, "no-floor"),

@@ -18,7 +18,7 @@ use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::receipt_to_json;
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1;
@@ -29,7 +29,7 @@ use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
 use self::replaced::Replaced;
 use self::stale::Stale;
-use crate::common::advice::advised;
+use crate::common::advice::{advised, advised_for};
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
@@ -47,8 +47,8 @@ mod input;
 mod recorded;
 mod records;
 mod replaced;
+mod shared_uetr;
 mod stale;
-mod twins;
 
 /// The most bytes of input that are read at once.
 const READ_BYTES: usize = 256 * 1024;
@@ -106,6 +106,9 @@ pub(crate) struct AppendArgs {
     /// Sends the whole file as one request of payments, and judges limits on its net for each account and currency
     #[arg(long, conflicts_with_all = ["batch", "record_refusals"])]
     net_limits: bool,
+    /// Confirms that no line repeats an earlier payment that it only resembles. Give it a file of the lines that you have checked
+    #[arg(long)]
+    not_repeated: bool,
     /// A stronger class than the journal's
     #[arg(long, value_enum)]
     class: Option<ClassArg>,
@@ -333,7 +336,9 @@ async fn append_all(
         let on_refusal =
             if args.record_refusals && !batch.net_limits { OnRefusal::Record } else { OnRefusal::RefuseAll };
         if on_refusal == OnRefusal::RefuseAll {
-            twins::ensure_none(client, &batch, &file, &overrides).await?;
+            if acknowledged.journal.as_ref().is_none_or(|journal| journal.all_rules_from == 0) {
+                shared_uetr::ensure_none(client, &batch, &file).await?;
+            }
             for line in stale.take_out(client, &mut batch).await {
                 acknowledged.refused += 1;
                 if acknowledged.refused <= REFUSED_SHOWN {
@@ -365,6 +370,7 @@ async fn append_all(
             brief_receipts: !args.json && replaced.is_none(),
             net_limits: batch.net_limits,
             repeats_references_of: repeated_seqs(client, batch.salvaged.iter().flatten()).await?,
+            not_repeated: args.not_repeated || batch.salvaged.iter().flatten().any(|line| line.not_repeated),
             ..Default::default()
         };
         let resent_before = client.resent_writes();
@@ -389,7 +395,12 @@ async fn append_all(
                     || refusal.message.clone(),
                     |why| format!("{why}. Another attempt needs a new key"),
                 );
-                notify(Notice::LineRefused, &format!("{file}:{line}: {}: {why}", refusal.reason));
+                let text = format!("{file}:{line}: {}: {why}", refusal.reason);
+                let is_doubt = refusal.metadata.contains_key("may_repeat");
+                notify(
+                    Notice::LineRefused,
+                    &if is_doubt { advised_for(&text, Cause::MayRepeat) } else { text },
+                );
             }
             if args.json {
                 let line = receipt_to_json(receipt).map_err(|error| Failure::failed(error.to_string()))?;

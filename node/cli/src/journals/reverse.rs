@@ -207,12 +207,17 @@ pub fn reversal_of(stored: &v1::StoredEntry, business_date: &str, relation: Rela
     let hash = hex(&stored.content_hash);
     let hash = hash.get(..HASH_DIGITS).unwrap_or(&hash);
     let what = if relation == Relation::Returns { "return" } else { "reverse" };
+    let mut references = target.references;
+    if let Some(ids) = references.as_mut().filter(|_| relation == Relation::Returns) {
+        // It would be the return's own id, which a payment has once.
+        ids.instruction_id.clear();
+    }
     v1::Entry {
         key: format!("{what}-{}-{hash}", business_date.replace('-', "")),
         kind: Kind::Reversal.into(),
         business_date: business_date.to_owned(),
         postings: left.iter().map(mirrored).collect(),
-        references: target.references,
+        references,
         link: Some(Box::new(Link {
             relation: relation.into(),
             key: target.key,

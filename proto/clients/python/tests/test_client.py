@@ -354,6 +354,7 @@ class Calls(unittest.TestCase):
         client.append("j", PAYMENT, conditions=iter(conditions))
         client.append("j", PAYMENT, conditions=iter([]))
         client.append("j", PAYMENT, repeats_references_of=[4], record_refusals=True)
+        client.append("j", PAYMENT, not_repeated=True)
         written = [
             {"key_unused": "other"},
             {"account_unchanged": {"account": "A", "currency": "CNY", "debits": "3", "credits": "5"}},
@@ -361,6 +362,7 @@ class Calls(unittest.TestCase):
             {"settlement_at": {"session": 2, "currency": "CNY", "stage": "PREPARED"}},
         ]
         fields = [{"conditions": written, "on_refusal": "REFUSE_ALL_CONDITIONAL"}, {}, {"repeats_references_of": [4], "on_refusal": "RECORD"}]
+        fields.append({"not_repeated": True})
         self.assertEqual(asked, [v1.AppendRequest(journal="j", entries=[PAYMENT], **more) for more in fields])
 
     def test_a_failed_condition_settles_no_lost_attempt(self) -> None:

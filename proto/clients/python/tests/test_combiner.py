@@ -164,7 +164,8 @@ class Combining(unittest.TestCase):
         with mock.patch.object(_combiner.Combiner, "_join", side_effect=AssertionError("it was queued")):
             self.assertRaises(tercet.Refused, self.client.append, "j", payment("a"), conditions=[tercet.key_unused("other")])
             self.assertRaises(tercet.Refused, self.client.append, "j", payment("b"), repeats_references_of=[1])
-        self.assertEqual((self.alone, self.messages), (["a", "b"], []))
+            self.assertRaises(tercet.Refused, self.client.append, "j", payment("c"), not_repeated=True)
+        self.assertEqual((self.alone, self.messages), (["a", "b", "c"], []))
 
     def test_an_interrupted_caller_harms_no_other(self) -> None:
         self.start()

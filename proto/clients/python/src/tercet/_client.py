@@ -116,6 +116,7 @@ class Client:
         net_limits: bool = False,
         conditions: Iterable[v1.Condition] = (),
         repeats_references_of: Iterable[int] = (),
+        not_repeated: bool = False,
     ) -> Receipts:
         """Appends all entries or none, and returns a receipt for each. Sending them again is safe.
 
@@ -123,12 +124,14 @@ class Client:
         remote site, too. `net_limits` asks that limits be judged on the net of these payments for each account and currency.
 
         The entries are booked only if all `conditions` hold. Otherwise the call is refused as CONDITION_FAILED, and uses up no key, so
-        conditions do not go with `record_refusals`. In a journal with unique references, `repeats_references_of` has the seqs of earlier
-        entries whose references these may use again.
+        conditions do not go with `record_refusals`. `repeats_references_of` has the seqs of earlier entries whose references these
+        may use again. `not_repeated` confirms that none of these repeats an entry that it only resembles (the cause `may-repeat`); it
+        needs level 6.
         """
         request = v1.AppendRequest(
             journal=journal, entries=entries, net_limits=net_limits, conditions=conditions, repeats_references_of=repeats_references_of
         )
+        request.not_repeated = not_repeated
         if request.conditions:
             if record_refusals:
                 raise ValueError("an append with conditions is booked as a whole or not at all, so it cannot record refusals")

@@ -85,7 +85,7 @@ class Combiner:
     def append(self, asked: v1.AppendRequest, request: Request) -> Any:
         """Makes the whole call. `request` is `asked`, encoded."""
         is_small = len(request.encoded) <= SMALL_BYTES and len(asked.entries) <= SMALL_ENTRIES
-        has_clauses = bool(asked.conditions or asked.repeats_references_of)
+        has_clauses = bool(asked.conditions or asked.repeats_references_of or asked.not_repeated)
         may_join = is_small and not has_clauses and all(entry.kind in QUICK_KINDS for entry in asked.entries)
         limits = self.caller.limits
 

@@ -85,7 +85,7 @@ final class Combiner {
   CompletableFuture<AppendResponse> append(AppendRequest asked) {
     Request<AppendResponse> request =
         new Request<>("Append", asked.getJournal(), asked, AppendResponse.parser()).expecting(answer -> accept(asked, answer));
-    boolean hasClauses = asked.getConditionsCount() > 0 || asked.getRepeatsReferencesOfCount() > 0;
+    boolean hasClauses = asked.getConditionsCount() > 0 || asked.getRepeatsReferencesOfCount() > 0 || asked.getNotRepeated();
     boolean mayJoin = !hasClauses && request.encoded.length <= SMALL_BYTES && asked.getEntriesCount() <= SMALL_ENTRIES;
     for (int at = 0; mayJoin && at < asked.getEntriesCount(); at++) {
       mayJoin = QUICK_KINDS.contains(asked.getEntries(at).getKind());

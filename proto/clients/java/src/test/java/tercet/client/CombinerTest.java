@@ -236,7 +236,8 @@ class CombinerTest {
     start(NEVER);
     combiner.append(request("a").addConditions(Conditions.keyUnused("other")).setOnRefusal(AppendRequest.OnRefusal.REFUSE_ALL_CONDITIONAL).build());
     combiner.append(request("b").addRepeatsReferencesOf(1).build());
-    refuseAlone(2);
+    combiner.append(request("c").setNotRepeated(true).build());
+    refuseAlone(3);
   }
 
   @Test
