@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use futures::StreamExt;
 use serde_json::json;
+use tercet_ledger::conversion::habits::Habits;
+pub use tercet_ledger::conversion::habits::{Example, Habit};
 pub use tercet_ledger::conversion::{Choice, LEVEL, Question};
 use tercet_ledger::conversion::{is_pending, questions, would_get_floor};
 use tercet_ledger::records::is_waiver_key;
@@ -17,6 +20,8 @@ use tercet_proto::v1::get_entry_request::By;
 use crate::amounts::minor_units;
 use crate::context::Journals;
 use crate::failure::Failure;
+use crate::house::house_name;
+use crate::participants::Banks;
 use crate::{geo, once};
 
 /// Maximum number of decisions about one question that [`question_of`] recognises.
@@ -46,22 +51,27 @@ pub struct Survey {
     pub questions: Vec<(Question, Option<Choice>)>,
     /// Those that are overdrawn come first.
     pub floorless: Vec<Floorless>,
+    /// What its programs do that the rules refuse. Empty once the rules are accepted.
+    pub habits: Vec<Example>,
 }
 
 impl Survey {
-    /// Reads a journal's accounts and decisions.
+    /// Reads a journal's accounts and decisions, and its newest entries unless the rules are accepted.
     ///
     /// # Errors
     /// What the cluster refused, or why it cannot be reached.
     pub async fn read(client: &Client, journal: v1::Journal) -> Result<Self, Failure> {
-        let mut survey = Self { journal, questions: Vec::new(), floorless: Vec::new() };
-        if questions(&survey.journal, true).is_empty() {
+        let mut survey = Self { journal, questions: Vec::new(), floorless: Vec::new(), habits: Vec::new() };
+        if questions(&survey.journal, true, true).is_empty() {
             return Ok(survey);
         }
         let name = &survey.journal.name;
         let (accounts, balances) = (client.accounts(name, None).await?, client.balances(name, None).await?);
         survey.floorless = floorless(&survey.journal, &accounts, &balances)?;
-        for question in questions(&survey.journal, !survey.floorless.is_empty()) {
+        if last_decision(client, name, Question::Rules).await?.0.is_none() {
+            survey.habits = habits(client, &survey.journal, &accounts).await?;
+        }
+        for question in questions(&survey.journal, !survey.floorless.is_empty(), !survey.habits.is_empty()) {
             survey.questions.push((question, last_decision(client, name, question).await?.0));
         }
         Ok(survey)
@@ -82,6 +92,31 @@ pub async fn pending(client: &Client) -> Result<Vec<v1::Journal>, ClientError> {
     let mut journals = client.list_journals(v1::Consistency::Linearizable).await?;
     journals.retain(|journal| is_pending(&journal.name, journal.all_rules_from));
     Ok(journals)
+}
+
+async fn habits(
+    client: &Client,
+    journal: &v1::Journal,
+    accounts: &[v1::Account],
+) -> Result<Vec<Example>, ClientError> {
+    let ((mut habits, seqs), banks) = (Habits::new(journal), Banks::new(accounts, house_name(accounts)));
+    if !seqs.is_empty() {
+        let (from_seq, to_seq) = seqs.into_inner();
+        let mut entries = client.read(v1::ReadRequest {
+            journal: journal.name.clone(),
+            from_seq,
+            to_seq,
+            ..Default::default()
+        });
+        while let Some(stored) = entries.next().await {
+            match stored {
+                // The leader looks behind a hole.
+                Err(error) if once::is_refused_as(&error, Reason::Recovering) => break,
+                stored => habits.take(&stored?, |entry| banks.parties(entry)),
+            }
+        }
+    }
+    Ok(habits.examples())
 }
 
 fn floorless(
@@ -162,7 +197,7 @@ pub async fn last_decision(
 }
 
 /// Records the choices, and returns those that are new. One is left out if it holds already, or if the journal cannot raise its question.
-/// A choice about floors counts even while every account has one, because programs may open more.
+/// A choice about floors or rules counts even while nothing raises its question, because programs go on.
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
@@ -173,7 +208,7 @@ pub async fn decide(
     reason: &str,
 ) -> Result<Vec<Choice>, ClientError> {
     let (mut recorded, mut notes) = (Vec::new(), Vec::new());
-    for question in questions(journal, true) {
+    for question in questions(journal, true, true) {
         let Some(&choice) = question.choices().iter().find(|it| choices.contains(it)) else { continue };
         let (last, number) = last_decision(client, &journal.name, question).await?;
         if last == Some(choice) {

@@ -5,6 +5,8 @@
 //!
 //! Invariants: the keys never change; the decisions about one question are numbered from 1, and the last one holds.
 
+pub mod habits;
+
 use tercet_base::hex;
 use tercet_proto::canonical::sha256;
 use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
@@ -16,13 +18,15 @@ use crate::records::{WAIVER, is_marker};
 
 /// The level from which journals have every rule.
 pub const LEVEL: u16 = 6;
+/// The payments of so many business dates are not paid again after the conversion.
+pub const RECENT_DATES: usize = 31;
 /// ISO 4217's code for "no currency".
 const NO_CURRENCY: &str = "XXX";
 
 /// Something about a journal that can stop true payments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Question {
-    /// It is no production journal, so it lacks rules such as declared accounts and session caps.
+    /// It is no production journal, so it lacks rules such as declared accounts and session caps. Or its programs have [`habits`].
     Rules,
     /// It has accounts without a floor.
     Floors,
@@ -99,10 +103,10 @@ pub fn would_get_floor(is_production: bool, name: &str, role: Role, participant:
 
 /// What must be decided about a journal. `lacks_floors`: an account that is not closed [`would_get_floor`].
 #[must_use]
-pub fn questions(journal: &v1::Journal, lacks_floors: bool) -> Vec<Question> {
+pub fn questions(journal: &v1::Journal, lacks_floors: bool, has_habits: bool) -> Vec<Question> {
     let holds_money = journal.currencies.iter().any(|currency| currency.code != NO_CURRENCY);
     let all = [
-        (Question::Rules, !journal.production),
+        (Question::Rules, !journal.production || has_habits),
         (Question::Floors, lacks_floors),
         (Question::Class, journal.default_class() != v1::DurabilityClass::Geo),
     ];

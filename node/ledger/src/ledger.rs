@@ -17,6 +17,7 @@
 //! | `accounts`, `balances`, `holds`, `reversals`, `days` | the parts of a journal |
 //! | `clearing` | applies `settlements`, `seals`, and amendments of the `options` |
 //! | `conditions`, `references`, `by_account` | conditions on an append, unique references, FINAL by account |
+//! | `convert`, `adoption` | give a journal of an earlier release every rule, and its entries their claims |
 //! | `production` | the rules of a production journal that need its state |
 //! | `claim_shortcuts` | skips the attempts of a payment that have ended unpaid |
 //! | `sessions`, `session_cache` | reads a session, its header, or a page of its positions |
@@ -42,6 +43,7 @@
 mod abandoned;
 mod access;
 mod accounts;
+mod adoption;
 mod append;
 mod balances;
 mod booking;
@@ -116,6 +118,7 @@ use tercet_proto::v1::HashAlgorithm;
 pub use abandoned::{describe_history, history_id};
 pub use access::AccessText;
 pub use accounts::Account;
+pub use adoption::{Adoptee, Adoption, AdoptionBatch};
 pub use append::EntryOutcome;
 pub use balances::{Available, AvailablePage};
 pub use balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
@@ -434,7 +437,7 @@ impl Ledger {
             outcomes.push(match command {
                 CommandView::Append(append) => self.apply_append(&mut batch, number, &append)?,
                 CommandView::Other(command) => {
-                    let outcome = self.apply_command(log_index, command);
+                    let outcome = self.apply_command(log_index, command)?;
                     self.tally.outcome(&outcome);
                     outcome
                 }
@@ -502,6 +505,9 @@ impl Ledger {
         self.class_raised_at = self.class_raised_at.max(journal.classes().geo_after.unwrap_or(0));
         let declined = match applied {
             Ok(appended) => {
+                if journal.adoption().is_some() {
+                    adoption::adopt_appended(journal, &mut self.keys, request, &appended.entries)?;
+                }
                 self.odd_names.note_append(journal, entries, &appended.entries, balances_before);
                 touched.skipped.extend(appended.skipped.into_iter().map(|entry| (number, entry)));
                 touched.refused.extend(appended.refused);
@@ -562,7 +568,7 @@ impl Ledger {
         }
     }
 
-    fn apply_command(&mut self, log_index: u64, command: Command) -> Outcome {
+    fn apply_command(&mut self, log_index: u64, command: Command) -> Result<Outcome, LedgerError> {
         let anywhere = matches!(
             command,
             Command::CreateJournal(_)
@@ -573,12 +579,14 @@ impl Ledger {
                 | Command::SetPolicy { .. }
                 | Command::DegradedFor { .. }
                 | Command::Rebirth(_)
+                | Command::AdoptEntries(_)
         );
         if self.group != 0 && !anywhere {
             let message = format!("group {} does not keep the cluster's catalog; group 0 does", self.group);
-            return Outcome::Refused(Refusal::new(Reason::RequestMalformed, "", message));
+            return Ok(Outcome::Refused(Refusal::new(Reason::RequestMalformed, "", message)));
         }
-        match command {
+        Ok(match command {
+            Command::AdoptEntries(batch) => self.apply_adoption(&batch)?,
             Command::CreateJournal(settings) => self.create_journal(log_index, settings, false),
             Command::CreateJournalWithPlainNames(settings) => self.create_journal(log_index, settings, true),
             Command::MapJournal { name } => {
@@ -667,7 +675,7 @@ impl Ledger {
                     Err(refusal) => Outcome::Refused(refusal),
                 }
             }
-        }
+        })
     }
 
     fn create_journal(&mut self, log_index: u64, settings: JournalSettings, plain_names: bool) -> Outcome {

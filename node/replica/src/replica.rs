@@ -34,7 +34,7 @@ mod build_days;
 mod build_search;
 mod burst;
 pub mod compare;
-mod convert;
+pub(crate) mod convert;
 pub mod copy;
 pub(crate) mod cursor;
 pub(crate) mod days;

@@ -58,7 +58,7 @@ and go on with the next. Until the level is raised every node can go back to the
 (exit code 78). Refused (exit code 3) while a node speaks less, and if the cluster is above --to.
 
 Level 6 gives every journal every rule. The raise lists what can stop true payments then, and is refused until `tercet journal decide` has
-answered each question. Afterwards it waits until all journals are converted: exit code 6 says that some are not, and it can be repeated.")]
+answered each question. Afterwards it waits until all journals are converted, for which their recent entries are read: exit code 6 says that some are not, and it can be repeated.")]
 pub(crate) struct RaiseArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,

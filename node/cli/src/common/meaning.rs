@@ -89,6 +89,14 @@ pub(crate) fn describe(command: &Command) -> String {
             format!("register node {node_id} with incarnation {incarnation}, start {start}")
         }
         Command::AdoptJournal { name, group } => format!("journal {name} is kept by group {group}"),
+        Command::AdoptEntries(batch) => {
+            format!(
+                "{} entries of {} through seq {} claim their references",
+                batch.entries.len(),
+                batch.journal,
+                batch.through
+            )
+        }
         Command::RecordHistory(_) => "record an abandoned history, its salvage or its write-off".to_owned(),
         Command::CloseAlone { epoch } => format!("epoch {epoch} needs all zones again"),
         Command::OpenEpoch(record) => format!("begin epoch {} after a takeover", record.epoch().number),

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 use tercet_clearing::amounts::digits_of;
-use tercet_clearing::conversion::{Choice, Floorless, Question, Survey};
+use tercet_clearing::conversion::{Choice, Example, Floorless, Habit, Question, Survey};
 use tercet_proto::money::format_amount;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::{self, AccountsRule, DaysRule};
@@ -49,6 +49,10 @@ fn lacking_rules(journal: &v1::Journal) -> Vec<&'static str> {
         (!has_sessions, "dates: a posting on a date that has not begun anywhere is refused"),
         (
             true,
+            "identity: a payment with the payer, transaction_id, payee and amount of an earlier one is refused, unless their UETRs or end_to_end_ids differ",
+        ),
+        (
+            true,
             "strict conditions: a condition that names an unknown account, currency or session is refused",
         ),
         (
@@ -57,6 +61,30 @@ fn lacking_rules(journal: &v1::Journal) -> Vec<&'static str> {
         ),
     ];
     rules.into_iter().filter_map(|(is_lacking, rule)| is_lacking.then_some(rule)).collect()
+}
+
+/// What two entries show, and what their program must change.
+fn describe_habit(&(habit, [first, second]): &Example) -> String {
+    let what = match habit {
+        Habit::SeparateFee => {
+            "a payment and its fee, under one UETR. The key of a separate fee must begin with `tercet-fee:`"
+        }
+        Habit::Parts => {
+            "of one request, and share a UETR. The keys of the parts of one payment must begin with `tercet-part:`, and that of its fee with `tercet-fee:`"
+        }
+        Habit::SharedUetr => {
+            "two payments with one UETR. The key of a separate fee must begin with `tercet-fee:`, and that of a cover with `tercet-cover:`; another payment needs its own UETR"
+        }
+        Habit::RecurringTxId => {
+            "payments with one payer, transaction_id, payee and amount. Each needs its own transaction_id, end_to_end_id or UETR"
+        }
+        Habit::SharedReturnId => {
+            "returns of one payment with one instruction_id. Each needs its own, or none"
+        }
+    };
+    format!(
+        "change a program first: seq {first} and seq {second} are {what}. Otherwise such an entry is refused"
+    )
 }
 
 const fn name(question: Question) -> &'static str {
@@ -114,9 +142,12 @@ impl Setting {
         Ok(Self { connection, only_voters: only_voters.map(|node| node.name.clone()).collect() })
     }
 
-    fn consequences(&self, journal: &v1::Journal, question: Question) -> Vec<String> {
+    fn consequences(&self, Survey { journal, habits, .. }: &Survey, question: Question) -> Vec<String> {
         match question {
-            Question::Rules => lacking_rules(journal).into_iter().map(str::to_owned).collect(),
+            Question::Rules => {
+                let lacking = lacking_rules(journal).into_iter().filter(|_| !journal.production);
+                habits.iter().map(describe_habit).chain(lacking.map(str::to_owned)).collect()
+            }
             Question::Floors => vec![
                 "zero: each of these accounts can pay only what it holds. A bank needs its cap, and a cash or equity account must be unlimited".to_owned(),
                 "unlimited: they can go on paying any amount. Later accounts get the floor 0 either way".to_owned(),
@@ -182,7 +213,7 @@ impl Setting {
                 }));
             }
             if decision.is_none() {
-                lines.extend(self.consequences(journal, question).iter().map(|it| format!("    - {it}.")));
+                lines.extend(self.consequences(survey, question).iter().map(|it| format!("    - {it}.")));
                 lines.extend(self.commands(survey, question).iter().map(|it| format!("    {it}")));
             }
         }
@@ -195,7 +226,7 @@ impl Setting {
             json!({
                 "question": name(question),
                 "decision": decision.map(Choice::name),
-                "consequences": self.consequences(&survey.journal, question),
+                "consequences": self.consequences(survey, question),
                 "commands": self.commands(survey, question),
             })
         };
@@ -239,12 +270,18 @@ mod tests {
             held_debits: 0,
         });
         let questions = [Question::Rules, Question::Floors, Question::Class].map(|it| (it, None)).to_vec();
-        let mut survey = Survey { journal, questions, floorless: floorless.to_vec() };
+        let mut survey = Survey {
+            journal,
+            questions,
+            floorless: floorless.to_vec(),
+            habits: vec![(Habit::SeparateFee, [4, 7])],
+        };
         let setting = Setting { connection: String::new(), only_voters: vec!["c1".into()] };
         let text = setting.text(&survey, 1);
         for part in [
             "open questions: 3 of 3",
             "session caps",
+            "seq 4 and seq 7 are a payment and its fee",
             "-5.00  cannot pay",
             "and 1 more",
             "restart of c1",

@@ -15,6 +15,7 @@ use tercet_storage::table::TableError;
 
 use super::Ledger;
 use super::accounts::Accounts;
+use super::adoption::Adoption;
 use super::balances::{BalanceLog, Terms, Totals, split};
 use super::catalog::{Catalog, each};
 use super::days::SessionRecord;
@@ -30,8 +31,9 @@ use super::policies::Policies;
 use super::regime::RegimeState;
 use super::store::{self, KeyIndex, LedgerError, Pair, VALUE_VERSION};
 use super::store::{
-    TAG_ACCOUNT, TAG_BALANCE, TAG_BALANCE_LOG, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_MARK, TAG_META, TAG_NET,
-    TAG_OPTIONS, TAG_POLICIES, TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT, TAG_UNPLACED,
+    TAG_ACCOUNT, TAG_ADOPTION, TAG_BALANCE, TAG_BALANCE_LOG, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_MARK,
+    TAG_META, TAG_NET, TAG_OPTIONS, TAG_POLICIES, TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION,
+    TAG_SETTLEMENT, TAG_UNPLACED,
 };
 use super::tally::Tally;
 use super::turn::CheckpointTurn;
@@ -300,6 +302,10 @@ impl Ledger {
             journal.days.widen(journal.options.currencies.len());
             Ok(())
         })?;
+        self.each_of_journals(TAG_ADOPTION, "adoption", index, &mut |journal, _, value| {
+            journal.options.adoption = Some(Adoption::decode(value)?);
+            Ok(())
+        })?;
         self.each_of_journals(TAG_ACCOUNT, "account", index, &mut |journal, _, value| {
             journal.accounts.load(value)
         })?;
@@ -452,7 +458,8 @@ fn terms_of(accounts: &Accounts, balance: &[u8]) -> Option<Terms> {
 pub(super) fn journal_pairs(group: u32, journal: &Journal) -> impl Iterator<Item = Pair> {
     let key = |tag| store::journal_key(group, tag, journal.id, &[]);
     let options = journal.options.encode().map(|value| (key(TAG_OPTIONS), value));
-    std::iter::once((key(TAG_JOURNAL), journal.encode())).chain(options)
+    let adoption = journal.options.adoption.map(|it| (key(TAG_ADOPTION), it.encode()));
+    std::iter::once((key(TAG_JOURNAL), journal.encode())).chain(options).chain(adoption)
 }
 
 pub(super) fn balance_pair(group: u32, journal: u32, balance: &[u8], totals: Totals) -> Pair {

@@ -554,7 +554,6 @@ fn note_posted(journal: &Journal, keys: &mut Keys, hold: u64, seq: u64) -> Resul
 
 /// Makes the claims of a booked entry from before the journal had every rule. `target` is the hold that it posts, or the entry that it
 /// returns. `held_name` is the name of a return of a POST.
-#[allow(dead_code)]
 pub(super) fn adopt<'e>(
     journal: &Journal,
     keys: &mut Keys,

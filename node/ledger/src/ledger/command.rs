@@ -35,6 +35,7 @@
 //! set access      version u64 that it is to follow, table text16
 //! rebirth         see rebirth.rs
 //! record history  kind 24: tercet.v1.AbandonedHistory
+//! adopt entries   kind 28: see adoption.rs
 //! ```
 
 mod append;
@@ -51,6 +52,7 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Agreed;
 use tercet_proto::v1::DurabilityClass;
 
+use super::adoption::AdoptionBatch;
 use super::catalog::Registered;
 use super::operations::{Preference, put_preference};
 use super::policies::put_policy;
@@ -101,6 +103,7 @@ const KIND_CREATE_WITH_PLAIN_NAMES: u8 = 22;
 const KIND_REVISE_TOPOLOGY: u8 = 23;
 const KIND_RECORD_HISTORY: u8 = 24;
 const KIND_SET_ENCRYPTION: u8 = 27;
+const KIND_ADOPT_ENTRIES: u8 = 28;
 
 /// Values that a leader states once for all commands of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -229,6 +232,8 @@ pub enum Command {
         /// False: its operator has chosen a plain directory.
         expected: bool,
     },
+    /// Level 6: gives older entries of a journal that is not converted yet their claims.
+    AdoptEntries(Box<AdoptionBatch>),
 }
 
 /// A validated command, encoded once.
@@ -305,6 +310,14 @@ impl PreparedCommand {
                 frame(&mut bytes, KIND_SET_ENCRYPTION, |out| {
                     out.extend_from_slice(&node_id.to_le_bytes());
                     out.push(u8::from(*expected));
+                })?;
+                None
+            }
+            Command::AdoptEntries(batch) => {
+                check_journal_name(&batch.journal, "journal")?;
+                frame(&mut bytes, KIND_ADOPT_ENTRIES, |out| {
+                    put_name(out, &batch.journal);
+                    batch.put(out);
                 })?;
                 None
             }

@@ -4,6 +4,7 @@
 
 use tercet_proto::canonical::AccountLimit;
 use tercet_proto::limits::NO_FLOOR;
+use tercet_proto::v1;
 
 use super::Ledger;
 use super::accounts::Account;
@@ -11,12 +12,19 @@ use super::journal::Journal;
 use super::store::LedgerError;
 use crate::conversion::{self, Choice, Question};
 use crate::floors::DefaultFloors;
+use crate::payment::Parties;
 
 impl Journal {
     /// Whether it has yet to get every rule.
     #[must_use]
     pub fn awaits_conversion(&self) -> bool {
         conversion::is_pending(&self.name, self.options.all_rules.map_or(0, |since| since.seq))
+    }
+
+    /// Who pays whom in an entry, by its accounts as they are now.
+    #[must_use]
+    pub fn parties<'a>(&'a self, entry: &'a v1::Entry) -> Parties<'a> {
+        Parties::of_entry(entry, |account| self.accounts.owner(account))
     }
 
     /// The names of the accounts that have balances, and are not declared. One comes once for each currency.
@@ -79,10 +87,14 @@ impl Ledger {
     ///
     /// # Errors
     /// The index cannot be read.
-    pub fn decisions(&self, journal: &Journal) -> Result<Result<Vec<Choice>, Question>, LedgerError> {
+    pub fn decisions(
+        &self,
+        journal: &Journal,
+        has_habits: bool,
+    ) -> Result<Result<Vec<Choice>, Question>, LedgerError> {
         let shown = journal.to_proto(journal.head, u64::MAX);
         let mut choices = Vec::new();
-        for question in conversion::questions(&shown, true) {
+        for question in conversion::questions(&shown, true, has_habits) {
             match self.last_decision(journal, question)? {
                 Some(choice) => choices.push(choice),
                 // Looked at only now, because there may be millions of accounts.
@@ -90,7 +102,7 @@ impl Ledger {
                 None => return Ok(Err(question)),
             }
         }
-        if conversion::questions(&shown, true).is_empty() {
+        if conversion::questions(&shown, true, true).is_empty() {
             // It holds no money, and nobody was asked.
             choices.push(Choice::KeepUnlimited);
         }

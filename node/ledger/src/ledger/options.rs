@@ -9,6 +9,7 @@ use tercet_proto::limits::MAX_CURRENCIES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 
+use super::adoption::Adoption;
 use super::store::{self, LedgerError};
 use super::timeouts::Timeouts;
 
@@ -59,6 +60,8 @@ pub(super) struct Options {
     pub(super) all_rules: Option<Since>,
     /// The amendment that has raised its class. It needs `all_rules`.
     pub(super) geo: Option<Since>,
+    /// It has a row of its own.
+    pub(super) adoption: Option<Adoption>,
     pub(super) timeouts: Timeouts,
     /// All its currencies. Those that were added are at the end.
     pub(super) currencies: Vec<CurrencySpec>,
@@ -83,6 +86,7 @@ impl Options {
             production: None,
             all_rules: None,
             geo: None,
+            adoption: None,
             timeouts: Timeouts::default(),
             currencies: settings.currencies.clone(),
             added_at: Vec::new(),
@@ -104,7 +108,7 @@ impl Options {
 
     /// The level that has introduced the newest thing that the journal uses.
     pub(super) const fn needed_level(&self) -> u16 {
-        if self.all_rules.is_some() {
+        if self.all_rules.is_some() || self.adoption.is_some() {
             crate::conversion::LEVEL
         } else if self.timeouts.own_from.is_some() || self.payment_rules.is_some() {
             5

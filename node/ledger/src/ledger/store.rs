@@ -10,6 +10,7 @@
 //! J  journal id u32                                version=4 u8, created index u64, changed index u64, head seq u64, chain hash 32,
 //!                                                  business date u32, open, late and newest session u32 each (0: none), creation record
 //! O  journal id u32                                what is not in the creation record (options.rs); none: nothing
+//! a  journal id u32                                the seqs through u64 and until u64 of a conversion (adoption.rs); none: not begun
 //! A  journal id u32, account                       a declared account (accounts.rs)
 //! H  journal id u32, seq u64                       a hold of which something is left; from level 3 on by its slot (hold_rows.rs)
 //! V  journal id u32, seq u64                       what has been undone of an entry (reversals.rs)
@@ -53,6 +54,7 @@ use tercet_storage::index::Tables;
 pub(super) const TAG_META: u8 = b'M';
 pub(super) const TAG_JOURNAL: u8 = b'J';
 pub(super) const TAG_OPTIONS: u8 = b'O';
+pub(super) const TAG_ADOPTION: u8 = b'a';
 pub(super) const TAG_BALANCE: u8 = b'B';
 pub(super) const TAG_BALANCE_LOG: u8 = b'b';
 pub(super) const TAG_ACCOUNT: u8 = b'A';

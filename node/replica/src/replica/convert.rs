@@ -1,11 +1,16 @@
 //! Gives the journals of earlier releases every rule. Each group's leader does that unasked, so it also happens after a restore, and after a
 //! takeover that has lost the amendment.
 //!
-//! Invariant: no journal is converted before a person has decided whatever could stop its true payments.
+//! Invariants: no journal is converted before a person has decided whatever could stop its true payments, or before its recent entries have
+//! their claims.
 
+mod older;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tercet_ledger::conversion::habits::{self, Example};
 use tercet_ledger::conversion::{self, Choice, Question};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
@@ -14,7 +19,7 @@ use tercet_proto::v1;
 
 use super::Replica;
 use crate::blocking::wait_for;
-use crate::ledger::{Outcome, PreparedCommand};
+use crate::ledger::{Adoption, AdoptionBatch, Command, Outcome, PreparedCommand};
 use crate::raft::group::Group;
 use crate::raft::proposer::Proposed;
 
@@ -24,6 +29,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Never completes.
 pub(super) async fn run(replica: Arc<Replica>, group: u32) {
+    let mut habits = HashMap::new();
     loop {
         tokio::time::sleep(ROUND_PAUSE).await;
         let Ok(group) = replica.group(group) else { continue };
@@ -31,7 +37,9 @@ pub(super) async fn run(replica: Arc<Replica>, group: u32) {
             continue;
         }
         for journal in unconverted(&group) {
-            if let Err(refusal) = convert(&replica, &group, &journal).await {
+            if let Err(refusal) =
+                convert(&replica, &group, &journal, habits.entry(journal.clone()).or_default()).await
+            {
                 // The group's status counts the journal meanwhile.
                 tracing::debug!(journal = &*journal, %refusal, "the journal cannot be converted now");
             }
@@ -44,29 +52,90 @@ fn unconverted(group: &Group) -> Vec<Arc<str>> {
     ledger.journals(None).filter(|journal| journal.awaits_conversion()).map(|it| it.name().clone()).collect()
 }
 
-/// The choices for a journal. None: it needs no conversion.
-fn choices_for(group: &Group, name: &str) -> Result<Option<Vec<Choice>>, Refusal> {
-    let ledger = group.state().ledger();
-    let Some(journal) = ledger.journal(name).filter(|it| it.awaits_conversion()) else { return Ok(None) };
-    ledger.decisions(journal)?.map(Some).map_err(|question| {
+/// The choices for a journal. None: it needs no conversion. `habit` is asked only if nothing else raises the question of the rules.
+fn choices_for(
+    group: &Group,
+    name: &str,
+    habit: impl FnOnce() -> Result<Option<Example>, Refusal>,
+) -> Result<Option<Vec<Choice>>, Refusal> {
+    let decisions = |has_habits| {
+        let ledger = group.state().ledger();
+        let journal = ledger.journal(name).filter(|it| it.awaits_conversion());
+        journal.map(|journal| ledger.decisions(journal, has_habits)).transpose()
+    };
+    let (Some(mut decided), mut shown) = (decisions(false)?, String::new()) else { return Ok(None) };
+    if decided.is_ok()
+        && decisions(true)?.is_some_and(|it| it.is_err())
+        && let Some((_, [first, second])) = habit()?
+    {
+        decided = Err(Question::Rules);
+        shown = format!(", which would refuse seq {second} after seq {first}");
+    }
+    decided.map(Some).map_err(|question| {
         let what = match question {
             Question::Rules => "whether it may get the rules that it lacks",
             Question::Floors => "its accounts without a floor",
             Question::Class => "whether it keeps class city",
         };
-        let why = format!("journal {name:?} cannot be converted until somebody has decided about {what}");
+        let why =
+            format!("journal {name:?} cannot be converted until somebody has decided about {what}{shown}");
         Refusal::new(Reason::LevelRefused, "level", why)
             .because(Cause::ConversionUndecided)
             .with("journal", name)
     })
 }
 
-async fn convert(replica: &Replica, group: &Group, name: &str) -> Result<(), Refusal> {
+/// Returns once the recent entries of a journal have their claims. It goes on where an earlier call or leader has stopped.
+pub(crate) async fn adopt_entries(group: &Arc<Group>, name: &str) -> Result<(), Refusal> {
+    let mut first_recent = None;
+    loop {
+        let Some(adoption) =
+            group.state().ledger().journal(name).filter(|it| it.awaits_conversion()).map(|it| it.adoption())
+        else {
+            return Ok(());
+        };
+        let batch = match adoption {
+            // It only fixes the seq up to which entries are sent.
+            None => AdoptionBatch { journal: name.to_owned(), after: 0, through: 0, entries: Vec::new() },
+            Some(Adoption { through, until }) if through >= until => return Ok(()),
+            Some(Adoption { through, until }) => wait_for(|| {
+                let first = match first_recent {
+                    Some(known) => known,
+                    None => *first_recent.insert(group.state().ledger().first_recent_seq(name, until)?),
+                };
+                older::batch(group, name, through, [first, until])
+            })?,
+        };
+        let command = Command::AdoptEntries(Box::new(batch));
+        group.ensure_appendable(&PreparedCommand::new(&command)?)?;
+        group.carry_out(&command).await?;
+    }
+}
+
+/// `habit` keeps what the journal's entries have shown.
+async fn convert(
+    replica: &Replica,
+    group: &Arc<Group>,
+    name: &str,
+    habit: &mut Option<Example>,
+) -> Result<(), Refusal> {
     // A new leader may not have applied the last decision yet.
     if group.state().ledger().applied().is_none_or(|(term, _)| term < group.term()) {
         return Ok(());
     }
-    let Some(choices) = wait_for(|| choices_for(group, name))? else { return Ok(()) };
+    let has_begun = group.state().ledger().journal(name).is_some_and(|it| it.adoption().is_some());
+    let look = || {
+        if habit.is_none() && !has_begun {
+            *habit = older::habits(group, name)?.first().copied();
+        }
+        Ok(*habit)
+    };
+    if wait_for(|| choices_for(group, name, look))?.is_none() {
+        return Ok(());
+    }
+    adopt_entries(group, name).await?;
+    // A decision may have been replaced meanwhile.
+    let Some(choices) = wait_for(|| choices_for(group, name, || Ok(None)))? else { return Ok(()) };
     // Nobody has been asked, and the accounts about which somebody would be may still be among the lost entries.
     if choices.is_empty() && may_be_salvaged(group, name) && replica.is_recovery_open() {
         return Ok(());
@@ -130,15 +199,24 @@ impl Replica {
         PreparedCommand::append_by(&request, &Who::Node(self.id()).to_string())
     }
 
-    /// Checks that every journal that this node knows can be converted.
+    /// Checks that every journal that this node knows can be converted. The caller waits, so once it has looked for habits in very many
+    /// entries, it leaves those of further journals to their leaders.
     ///
     /// # Errors
     /// LEVEL_REFUSED for the first journal that needs a decision; RECOVERING while a group does not run here.
     pub fn ensure_conversions_decided(&self) -> Result<(), Refusal> {
+        let mut looked_at = 0;
         for group in 0..self.groups.count() {
             let group = self.group(group)?;
             for journal in unconverted(&group) {
-                wait_for(|| choices_for(&group, &journal))?;
+                let look = || {
+                    if looked_at >= habits::ENTRIES_MAX {
+                        return Ok(None);
+                    }
+                    looked_at += group.state().ledger().journal(&journal).map_or(0, |it| it.head().seq);
+                    Ok(older::habits(&group, &journal)?.first().copied())
+                };
+                wait_for(|| choices_for(&group, &journal, look))?;
             }
         }
         Ok(())

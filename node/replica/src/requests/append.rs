@@ -28,7 +28,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::entry::{Body, Kind};
 use tercet_storage::mutants::Mutant;
 use tokio::sync::Semaphore;
 
@@ -49,7 +49,7 @@ use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::network::upload::WHOLE_BYTES_MAX;
 use crate::raft::proposer::Proposed;
 use crate::raft::runtime::run_blocking_in_turn;
-use crate::replica::Replica;
+use crate::replica::{Replica, convert};
 
 /// An entry with the most postings and references, without its payload.
 const LARGEST_TARGET_BYTES: usize = 11 << 10;
@@ -185,6 +185,9 @@ async fn append_checked(
         clearing::check_class_raise(group, request).map_err(NoReadPoint::Refused)?;
         seal::check(replica, group, request).await?;
         doubts::check(replica, group, request).await?;
+        if request.entries.iter().any(|it| matches!(&it.body, Some(Body::Amendment(it)) if it.all_rules)) {
+            convert::adopt_entries(group, &request.journal).await.map_err(NoReadPoint::Refused)?;
+        }
         clearing::with_payment_rules(request, &admitted.prepared).map_err(NoReadPoint::Refused)
     };
     match checked.await {

@@ -17,6 +17,9 @@ use crate::common::views::{ask_all, leader_of};
 
 /// Maximum number of accounts that the text names for a journal.
 const ACCOUNTS_SHOWN: usize = 100;
+/// A leader reads a journal's recent entries before it converts it. It is given a second for so many, and ten minutes at most.
+const ENTRIES_A_SECOND: u64 = 20_000;
+const READING_SECONDS_MAX: u64 = 600;
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Pending {
@@ -56,7 +59,12 @@ impl Pending {
     pub(super) async fn awaited(client: &Client, patience: Duration) -> Result<Self, Failure> {
         let topology = client.topology().await?;
         let topology = v1::TopologyInfo { level: topology.level.max(LEVEL.into()), ..topology };
-        let undecided = Self::read(client, &topology).await?.undecided();
+        let pending = Self::read(client, &topology).await?;
+        let heads = pending.surveys.iter().filter_map(|survey| survey.journal.head.as_ref());
+        let reading =
+            heads.map(|head| head.seq / ENTRIES_A_SECOND).max().unwrap_or(0).min(READING_SECONDS_MAX);
+        let (undecided, patience) =
+            (pending.undecided(), patience.saturating_add(Duration::from_secs(reading)));
         let (mut fewest, mut since) = (u64::MAX, Instant::now());
         while since.elapsed() < patience {
             match total(client, &topology, |status| status.unconverted_journals).await {

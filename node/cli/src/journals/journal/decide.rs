@@ -42,7 +42,7 @@ pub(crate) struct DecideArgs {
     endpoint: EndpointArgs,
     #[command(flatten)]
     name: JournalName,
-    /// The journal may get the rules that it lacks
+    /// The journal may get the rules that it lacks: its programs keep them
     #[arg(long, group = "answer")]
     accept_rules: bool,
     /// What becomes of the accounts that have no floor when the journal is converted

@@ -11,17 +11,19 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
+use super::super::adoption::AdoptionBatch;
 use super::super::catalog::Registered;
 use super::super::operations::read_preference;
 use super::super::policies::read_policy;
 use super::super::rebirth::Rebirth;
 use super::super::regime::{read_budget, read_text};
 use super::{
-    Clause, Command, HAS_CLAUSES, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
-    KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH,
-    KIND_RAISE_LEVEL, KIND_REBIRTH, KIND_RECORD_HISTORY, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY,
-    KIND_SET_ACCESS, KIND_SET_ENCRYPTION, KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE,
-    KIND_SET_REGIME, KIND_SET_TOPOLOGY, NET_LIMITS, PROPOSAL_VERSION, PreparedCommand, ProposalHeader,
+    Clause, Command, HAS_CLAUSES, KIND_ADOPT_ENTRIES, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE,
+    KIND_CREATE_JOURNAL, KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER,
+    KIND_MAP_JOURNAL, KIND_OPEN_EPOCH, KIND_RAISE_LEVEL, KIND_REBIRTH, KIND_RECORD_HISTORY,
+    KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY, KIND_SET_ACCESS, KIND_SET_ENCRYPTION, KIND_SET_OPERATION,
+    KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY, NET_LIMITS, PROPOSAL_VERSION,
+    PreparedCommand, ProposalHeader,
 };
 use crate::epoch::Record;
 use crate::placement::Cost;
@@ -159,6 +161,9 @@ impl<'a> CommandView<'a> {
             KIND_ADOPT_JOURNAL => {
                 let name = read_name(&mut reader)?.to_owned();
                 Command::AdoptJournal { name, group: reader.u32("group")? }
+            }
+            KIND_ADOPT_ENTRIES => {
+                Command::AdoptEntries(Box::new(AdoptionBatch::read(read_name(&mut reader)?, &mut reader)?))
             }
             KIND_FORM_CLUSTER => {
                 let cluster_id = reader.array("cluster id")?;
@@ -340,6 +345,12 @@ impl<'a> AppendView<'a> {
     /// The seqs of the entries whose references it may use again.
     pub fn repeated_references(&self) -> impl Iterator<Item = u64> + use<'a> {
         self.clauses().filter_map(|clause| if let Clause::Repeats(seq) = clause { Some(seq) } else { None })
+    }
+
+    /// Whether its sender has answered all doubts about repetitions.
+    #[must_use]
+    pub fn is_not_repeated(&self) -> bool {
+        self.clauses().any(|clause| clause == Clause::NotRepeated)
     }
 
     /// The journal's name.

@@ -6,13 +6,14 @@ use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
-use tercet_proto::v1::{AccountRule, Amendment, Currency, DurabilityClass, Entry, Limit};
+use tercet_proto::v1::{AccountRule, Amendment, Currency, DurabilityClass, Entry, Limit, References};
 
 use super::clearing_rules::{link, paid};
 use super::production::{
     BEYOND_FLOOR, BOOKED, House, RULES, account, amend, floor, note, pay, play, production,
 };
 use crate::conversion::{Choice, Question, amendment};
+use crate::ledger::{Adoptee, Adoption, AdoptionBatch, Command};
 use crate::placement::Class;
 
 const WITHOUT_FLAGS: JournalRules =
@@ -30,7 +31,7 @@ pub(super) fn declare(name: &str, role: Role, participant: &str) -> Entry {
 
 fn decisions(house: &House) -> Result<Vec<Choice>, Question> {
     let ledger = &house.replica.ledger;
-    ledger.decisions(ledger.journal("j").unwrap()).unwrap()
+    ledger.decisions(ledger.journal("j").unwrap(), false).unwrap()
 }
 
 /// These bytes and keys are stored, so they never change.
@@ -230,5 +231,49 @@ fn a_raised_class_begins_behind_its_amendment() {
         let credits = |shown| journal.balances(Some("B"), None, 1, shown)[0].totals.credits;
         assert_eq!([credits(raised_at), credits(u64::MAX)], [1, 3]);
         assert_eq!(house.replica.ledger.needed_level(), 6);
+    });
+}
+
+/// Returns how far the adoption is afterwards.
+fn adopt(house: &mut House, [after, through]: [u64; 2], entries: &[(u64, &Entry)]) -> Option<Adoption> {
+    let adoptee = |&(seq, entry): &(u64, &Entry)| {
+        let mut bytes = Vec::new();
+        encode_entry(entry, &mut bytes).unwrap();
+        Adoptee {
+            seq,
+            content: EntryView::parse(&bytes).unwrap().0.content(),
+            target: Vec::new(),
+            held_name: None,
+        }
+    };
+    let batch =
+        AdoptionBatch { journal: "j".into(), after, through, entries: entries.iter().map(adoptee).collect() };
+    house.replica.command(&Command::AdoptEntries(Box::new(batch)));
+    house.replica.ledger.journal("j").unwrap().adoption()
+}
+
+#[test]
+fn entries_from_before_the_conversion_are_not_paid_again() {
+    let by_id = |key: &str, id: &str| Entry {
+        key: key.into(),
+        references: Some(References { transaction_id: id.into(), ..Default::default() }),
+        ..pay("SENDER", "B", 10, "CZK")
+    };
+    let hold = |id| Entry { kind: Kind::Hold.into(), ..by_id(id, id) };
+    play(WITHOUT_FLAGS, |house| {
+        let [old, posted, voided] = [by_id("old", "old"), hold("posted"), hold("voided")];
+        house.expect([&old, &posted, &voided, &by_id("", "skipped")].map(|it| (it.clone(), BOOKED)));
+        let until = house.replica.ledger.journal("j").unwrap().head().seq;
+        assert_eq!(adopt(house, [0, 0], &[]), Some(Adoption { through: 0, until }));
+        // The old rules hold until the amendment.
+        house.expect([(by_id("", "new"), BOOKED), (by_id("", "new"), BOOKED)]);
+        assert_eq!(link(&mut house.replica, Relation::Posts, &posted, ""), BOOKED);
+        assert_eq!(link(&mut house.replica, Relation::Voids, &voided, ""), BOOKED);
+        let entries = [(until - 3, &old), (until - 1, &voided)];
+        assert_eq!(adopt(house, [0, until - 1], &entries), Some(Adoption { through: until - 1, until }));
+        let stale = adopt(house, [0, until], &[(until, &by_id("k", "skipped"))]);
+        assert_eq!(stale, Some(Adoption { through: until - 1, until }));
+        house.expect([(convert(&[]), BOOKED), (by_id("", "skipped"), BOOKED), (by_id("", "voided"), BOOKED)]);
+        house.expect(["old", "new", "posted"].map(|id| (by_id("", id), Some(Reason::KeyConflict))));
     });
 }

@@ -10,6 +10,7 @@ use openraft::{LinearizerOption, ReadPolicy};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_storage::LogError;
+use tercet_storage::archive::Fault;
 use tercet_storage::mutants::Mutant;
 use tokio::time::Instant;
 
@@ -39,6 +40,14 @@ impl Group {
         let mut records =
             self.params.log.read(self.params.group, index..index.saturating_add(1), usize::MAX)?;
         Ok(records.pop().filter(|record| record.index == index).map(|record| record.payload))
+    }
+
+    /// Whether this record is lost on every node.
+    #[must_use]
+    pub fn is_in_hole(&self, index: u64) -> bool {
+        let damage = self.params.log.archive().map(|archive| archive.damage()).unwrap_or_default();
+        let holes = damage.iter().filter(|it| it.group == self.params.group && it.fault == Fault::Hole);
+        holes.flat_map(|it| &it.lost).any(|lost| lost.contains(&index))
     }
 
     /// Whether reading this record may wait for a store.

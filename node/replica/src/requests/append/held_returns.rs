@@ -34,7 +34,9 @@ pub(super) async fn complete(
 ) -> Result<Arc<PreparedCommand>, Refusal> {
     let candidates = HeldReturn::candidates(request).map(|(at, id, key)| (at, id.to_owned(), key.to_owned()));
     let candidates = Vec::from_iter(candidates);
-    let rules = || group.state().ledger().journal(&request.journal)?.payment_rules();
+    // A journal that is being converted makes claims already.
+    let rules_of = |journal: &Journal| journal.payment_rules().or(journal.adoption().map(|_| [0, 0]));
+    let rules = || group.state().ledger().journal(&request.journal).and_then(rules_of);
     let Some([unique_from, rules_from]) = candidates.first().and_then(|_| rules()) else {
         return Ok(command);
     };

@@ -58,6 +58,8 @@ pub fn remedy(command: &Command) -> Remedy<'_> {
         Command::OpenEpoch(_) | Command::CloseAlone { .. } => Remedy::Obsolete,
         // Leaders choose the regime by the policy and by whom they reach now.
         Command::SetRegime { .. } | Command::DegradedFor { .. } => Remedy::Obsolete,
+        // Each conversion adopts the entries of its own history.
+        Command::AdoptEntries(_) => Remedy::Obsolete,
         // A planned operation ends with its epoch.
         Command::SetOperation { .. } => Remedy::Obsolete,
     }

@@ -1,0 +1,228 @@
+//! Gives the entries of a journal that is about to be converted the claims that they would have made under every rule.
+//!
+//! Applying never reads the log, so the leader sends the older entries in batches. From the first batch on, applying adopts each new entry
+//! itself. So the leader's work ends, however busy the journal is, and no entry comes between the last batch and the amendment.
+//!
+//! Invariants: adopting refuses nothing; a batch counts only if it begins where the last one has ended; a hold is adopted while it is open,
+//! or with its POST.
+
+use tercet_proto::canonical::{CanonicalError, EntryView, Reader};
+use tercet_proto::v1::entry::Kind;
+
+use super::append::{EntryOutcome, Request};
+use super::claims;
+use super::command::Clause;
+use super::journal::Journal;
+use super::keys::Keys;
+use super::store::{self, LedgerError};
+use super::{Ledger, Outcome, journal_not_found};
+use crate::conversion::RECENT_DATES;
+use crate::payment::Name;
+
+const DAY_US: i64 = 86_400_000_000;
+
+/// How far the older entries of a journal are adopted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Adoption {
+    /// The seq with which the last batch has ended.
+    pub through: u64,
+    /// The journal's head when the first batch was applied.
+    pub until: u64,
+}
+
+impl Adoption {
+    pub(super) fn encode(self) -> Vec<u8> {
+        [self.through, self.until].map(u64::to_le_bytes).concat()
+    }
+
+    pub(super) fn decode(value: &[u8]) -> Result<Self, LedgerError> {
+        store::read_all(value, "adoption", |reader| {
+            Ok(Self { through: reader.u64("")?, until: reader.u64("")? })
+        })
+    }
+}
+
+/// A booked entry in a batch. A content has no payload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Adoptee {
+    /// Its sequence number.
+    pub seq: u64,
+    /// Its [`EntryView::content`].
+    pub content: Vec<u8>,
+    /// That of the hold that it posts, or of the entry that it returns. Empty: none.
+    pub target: Vec<u8>,
+    /// The name of a return of a POST.
+    pub held_name: Option<Name>,
+}
+
+/// The entries with references among some seqs of a journal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AdoptionBatch {
+    /// The journal's name.
+    pub journal: String,
+    /// The seq with which the batch before it has ended. 0: there is none.
+    pub after: u64,
+    /// The seq with which this one ends.
+    pub through: u64,
+    /// By seq.
+    pub entries: Vec<Adoptee>,
+}
+
+impl AdoptionBatch {
+    /// Writes what follows the journal's name.
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        out.extend([self.after, self.through].map(u64::to_le_bytes).as_flattened());
+        for Adoptee { seq, content, target, held_name } in &self.entries {
+            out.extend(seq.to_le_bytes());
+            out.extend(held_name.unwrap_or_default());
+            for bytes in [content, target] {
+                out.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
+                out.extend_from_slice(bytes);
+            }
+        }
+    }
+
+    pub(super) fn read(journal: &str, reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
+        const WHAT: &str = "adopted entry";
+        let (after, through, mut entries) = (reader.u64(WHAT)?, reader.u64(WHAT)?, Vec::new());
+        while !reader.is_empty() {
+            let (seq, name): (_, Name) = (reader.u64(WHAT)?, reader.array(WHAT)?);
+            let mut content = || {
+                let length = reader.u32(WHAT)?;
+                reader.bytes(length as usize, WHAT).map(<[u8]>::to_vec)
+            };
+            let held_name = Some(name).filter(|name| *name != Name::default());
+            entries.push(Adoptee { seq, content: content()?, target: content()?, held_name });
+        }
+        Ok(Self { journal: journal.to_owned(), after, through, entries })
+    }
+}
+
+impl Journal {
+    /// None: its conversion has not begun, or is over.
+    #[must_use]
+    pub fn adoption(&self) -> Option<Adoption> {
+        self.options.adoption.filter(|_| !self.has_all_rules())
+    }
+}
+
+fn adopt<'e>(
+    journal: &Journal,
+    keys: &mut Keys,
+    seq: u64,
+    (entry, target): (&EntryView<'e>, Option<&EntryView<'e>>),
+    held_name: Option<Name>,
+) -> Result<(), LedgerError> {
+    claims::adopt(journal, keys, seq, (entry, target), held_name)?;
+    // The hold counts from here on, so it finds the claims that it has made already.
+    let Some(hold) = target.filter(|_| entry.kind() == Kind::Post) else { return Ok(()) };
+    match keys.journal_key(journal.id, hold.key()).map(|key| keys.find(&key)).transpose()?.flatten() {
+        Some(known) => claims::adopt(journal, keys, known.seq(), (hold, None), None),
+        None => Ok(()),
+    }
+}
+
+/// Adopts what a request has booked.
+pub(super) fn adopt_appended(
+    journal: &Journal,
+    keys: &mut Keys,
+    request: Request<'_, '_>,
+    outcomes: &[EntryOutcome],
+) -> Result<(), LedgerError> {
+    let held = |clause| if let Clause::HeldReturn(it) = clause { Some(it) } else { None };
+    let held_returns = Vec::from_iter(request.view.clauses().filter_map(held));
+    for ((entry, outcome), number) in request.entries.iter().zip(outcomes).zip(0..) {
+        if let EntryOutcome::New { seq, result, .. } = outcome
+            && result.is_booked()
+        {
+            let witness = request.witnesses.binary_search_by_key(&number, |it| it.entry).ok();
+            let target = witness.and_then(|at| EntryView::of_content(request.witnesses[at].content).ok());
+            let held = held_returns.binary_search_by_key(&number, |it| it.entry).ok();
+            adopt(
+                journal,
+                keys,
+                *seq,
+                (&entry.view, target.as_ref()),
+                held.and_then(|at| held_returns[at].name),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// The first of the seqs up to `head` that lies on one of the last `dates` dates. `date_of` rises, but for the entries of a late session.
+fn first_of_last<E>(dates: usize, head: u64, date_of: impl Fn(u64) -> Result<i64, E>) -> Result<u64, E> {
+    let mut first = head + 1;
+    for _ in 0..dates {
+        if first == 1 {
+            break;
+        }
+        let (date, mut low) = (date_of(first - 1)?, 1);
+        first -= 1;
+        while low < first {
+            let middle = low + (first - low) / 2;
+            if date_of(middle)? >= date { first = middle } else { low = middle + 1 }
+        }
+    }
+    Ok(first)
+}
+
+impl Ledger {
+    pub(super) fn apply_adoption(&mut self, batch: &AdoptionBatch) -> Result<Outcome, LedgerError> {
+        let Some(journal) = self.by_name.get(&*batch.journal).and_then(|at| self.journals.get_mut(*at))
+        else {
+            return Ok(Outcome::Refused(journal_not_found(&batch.journal)));
+        };
+        let Adoption { through, until } =
+            journal.options.adoption.unwrap_or(Adoption { through: 0, until: journal.head.seq });
+        if batch.after == through && !journal.has_all_rules() {
+            for Adoptee { seq, content, target, held_name } in &batch.entries {
+                let entry = EntryView::of_content(content)?;
+                let target = (!target.is_empty()).then(|| EntryView::of_content(target)).transpose()?;
+                if entry.kind() != Kind::Hold || journal.holds.get(*seq).is_some() {
+                    adopt(journal, &mut self.keys, *seq, (&entry, target.as_ref()), *held_name)?;
+                }
+            }
+            journal.options.adoption = Some(Adoption { through: through.max(batch.through), until });
+            journal.dirty = true;
+        }
+        Ok(Outcome::OperationSet)
+    }
+
+    /// The seq from which on a journal's entries are adopted: the first of its recent dates. Without sessions, only the log has the dates
+    /// of entries, so twice as many days count on which it has recorded any.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn first_recent_seq(&self, journal: &str, head: u64) -> Result<u64, LedgerError> {
+        self.ensure_whole()?;
+        let Some(journal) = self.journal(journal) else { return Ok(1) };
+        let date_of = |seq: u64| {
+            let mark =
+                self.marks_of(journal).locate(seq)?.ok_or(LedgerError::Corrupt("a mark is missing"))?;
+            let date = mark.booking_of(u32::try_from(seq - mark.first_seq).unwrap_or(u32::MAX)).date;
+            Ok(date.map_or(mark.recorded_at_us / DAY_US, |date| date.number().into()))
+        };
+        // The search may end inside a date that shares its seqs with the late session of the one before.
+        first_of_last(
+            if journal.days.has_sessions() { RECENT_DATES + 1 } else { 2 * RECENT_DATES },
+            head,
+            date_of,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_dates_are_found_however_far_apart_they_are() {
+        let dates = [1, 1, 40, 40, 40, 41, 90, 90];
+        let first = |count, head| {
+            first_of_last(count, head, |seq| usize::try_from(seq - 1).map(|at| dates[at])).unwrap()
+        };
+        assert_eq!([1, 2, 3, 4, 9].map(|count| first(count, 8)), [7, 6, 3, 1, 1]);
+        assert_eq!([first(1, 4), first(3, 0)], [3, 1]);
+    }
+}
