@@ -15,6 +15,9 @@ use super::stage::{DATE, PATIENT, Stage, declarations, payment, position, replie
 use crate::output::print;
 use crate::workload::{JOURNAL, journal};
 
+/// The fields of these answers that the last release does not have.
+const NEWER_FIELDS: [&str; 3] = ["allRulesFrom", "openAccountsUntil", "geoFrom"];
+
 pub(super) async fn calls(stage: &Stage<'_>) -> Result<()> {
     stage.connect(PATIENT).await?;
     let create = journal("second", v1::DurabilityClass::Geo);
@@ -156,6 +159,10 @@ async fn same<M: Message + Default>(
     let request = encode(request, &format!("{method}Request"))?;
     let wanted = reference::call(stage.cluster.observer(), method, &request).await?;
     for (field, value) in wanted.as_object().context("an answer is no object")? {
+        if got[field].is_null() && NEWER_FIELDS.contains(&field.as_str()) {
+            print(format!("warning    the client does not know {field}, which came with version 0.6.0"))?;
+            continue;
+        }
         require!(got[field] == *value, "{method} gave {field} {} instead of {value}", got[field]);
     }
     Ok(())

@@ -210,10 +210,11 @@ impl House<'_> {
                 currency: currency.clone(),
                 reference: format!("RTGS-{session}"),
             };
-            let planned = self.command(OPERATORS[0], async |context| {
+            let planned = self.insist(0, self.order(0, session, None), async |context, order| {
                 let plan = settle::outline(context, &request).await?;
                 if let Some(append) = if stage == Stage::Prepared { &plan.prepare } else { &plan.finalise } {
-                    context.journals.append(append.clone()).await?;
+                    let send = || context.journals.append(append.clone());
+                    order.overrides.run(context.journals, JOURNAL, send).await?;
                 }
                 Ok(plan)
             });
