@@ -237,9 +237,8 @@ def camt(pack: Pack, path: str, owner: str, rows: list[Row]) -> Iterator[str]:
 def camt_entry(pack: Pack, row: Row, entry: Entry, place: int, posting: Posting, other: str) -> str:
     amount, own, ids = xml_amount(pack, row, posting.amount, posting.side == DEBIT), text("AcctSvcrRef", f"{entry.seq}-{place}"), entry.references.get
     is_uuid = re.fullmatch("[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", ids(UETR, ""))
-    references = text("MsgId", ids(MESSAGE)) + own + text("InstrId", ids(INSTRUCTION)) + text("EndToEndId", ids(END_TO_END))
-    clearing_reference = str(entry.seq) if pack.version >= 3 and entry.kind != SETTLEMENT else ids(CLEARING_SYSTEM)
-    references += text("UETR", is_uuid and is_uuid[0]) + text("TxId", ids(TRANSACTION)) + text("ClrSysRef", clearing_reference)
+    references = text("MsgId", ids(MESSAGE)) + own + text("InstrId", ids(INSTRUCTION)) + text("EndToEndId", ids(END_TO_END)) + text("UETR", is_uuid and is_uuid[0])
+    references += text("TxId", ids(TRANSACTION)) + text("ClrSysRef", str(entry.seq) if pack.version >= 3 and entry.kind != SETTLEMENT else ids(CLEARING_SYSTEM))
     party = other and tag("RltdPties/CdtrAcct" if posting.side == DEBIT else "RltdPties/DbtrAcct", named("Id/Othr/Id", other, 34))
     details = tag("Refs", references) + amount + party + text("RltdDts/AccptncDtTm", iso_time(entry.time)) + text("AddtlTxInf", entry.key)
     is_retracted = entry.kind == SETTLEMENT and entry.body[7] == RETRACTED

@@ -89,7 +89,8 @@ def one_text(node, dir):
     j, name = Inbox(node, dir, "text"), "山田商事"
     for encoding in ("shift_jis", "utf-8"):
         table = f"id,date,from,to,amount,currency,name\n{encoding},{DAY},{A},{B},{len(encoding)},CNY,{name}\n"
-        mark(j.dir / "inbox" / f"{encoding}.csv").write_text(table, encoding=encoding)
+        (path := j.dir / "inbox" / f"{encoding}.csv").write_text(table, encoding=encoding)
+        mark(path)
     parties = agent("DbtrAgt", A) + agent("CdtrAgt", B) + wrap("Cdtr/Nm", name)
     undeclared = j.dir / j.message("message", "FIToFICstmrCdtTrf", wrap("CdtTrfTxInf", wrap("PmtId/TxId", "X") + wrap("IntrBkSttlmAmt Ccy='CNY'", 1) + parties))
     undeclared.write_text(undeclared.read_text(encoding="utf-8"), encoding="shift_jis")
