@@ -67,9 +67,6 @@ pub struct SequencesArgs {
     /// Also runs a hold and a POST, followed by every sequence of up to this many events
     #[arg(long, default_value_t = 3, value_name = "LENGTH")]
     after_post: usize,
-    /// Also runs a payment without a UETR, and a similar payment
-    #[arg(long)]
-    wide: bool,
     /// Runs them on simulated replicas, with the nodes' own search and time-outs
     #[arg(long)]
     replicas: bool,
@@ -91,7 +88,6 @@ type Played = Result<Vec<Event>, String>;
 #[derive(Clone, Copy)]
 struct Runner {
     on_replicas: bool,
-    is_wide: bool,
     jobs: usize,
     mutant: Option<Mutant>,
     deadline: Option<Instant>,
@@ -110,7 +106,6 @@ impl Runner {
     fn explore(self, mut sequences: Vec<Sequence>, length: usize, after_post: usize) -> Result<Explored> {
         const HELD: [Event; 2] = [Event::Hold, Event::Post];
         let mut explored = Explored::default();
-        sequences.retain(|it| self.is_wide || it.has_uetr);
         while !sequences.is_empty() && explored.violations.is_empty() {
             let played = self.run_all(&sequences)?;
             explored.counts.push([played.len(), sequences.len()]);
@@ -133,7 +128,6 @@ impl Runner {
                     }
                 }
             }
-            longer.retain(|it| self.is_wide || !it.events.contains(&Event::Similar));
             sequences = if self.is_late() { Vec::new() } else { longer };
         }
         Ok(explored)
@@ -219,8 +213,7 @@ fn on_replicas(sequences: &[Sequence], folder: &Path) -> Result<Vec<Played>> {
 pub fn sequences(args: &SequencesArgs) -> Result<Verdict> {
     let begun = Instant::now();
     let deadline = args.minutes.map(|minutes| begun + Duration::from_secs(minutes.saturating_mul(60)));
-    let runner =
-        Runner { on_replicas: args.replicas, is_wide: args.wide, jobs: args.jobs, mutant: None, deadline };
+    let runner = Runner { on_replicas: args.replicas, jobs: args.jobs, mutant: None, deadline };
     let explored = match &args.only {
         None => runner.explore(Sequence::empty_ones(), args.length, args.after_post)?,
         Some(only) => {
@@ -253,6 +246,6 @@ pub(super) fn first_to_find(mutant: Mutant, jobs: usize) -> Result<Option<String
         // Replicas are slow, so only the sequences with a hold of an earlier date are run.
         starts.iter_mut().for_each(|start| start.events = vec![Event::Hold, Event::CutOff]);
     }
-    let runner = Runner { on_replicas, is_wide: true, jobs, mutant: Some(mutant), deadline: None };
+    let runner = Runner { on_replicas, jobs, mutant: Some(mutant), deadline: None };
     Ok(runner.explore(starts, 3, 3)?.violations.first().map(|(sequence, why)| format!("'{sequence}': {why}")))
 }

@@ -37,7 +37,7 @@ pub(super) enum Event {
     Return,
     /// B gives back 100.00 as R2, in a file.
     ReturnAll,
-    /// A program gives back 10.00 with the payment's own references.
+    /// A program gives back 10.00 with the payment's own references, so its id is I1.
     Refund,
     /// B returns 50.00 to bank C, which has not paid it.
     ReturnToOther,

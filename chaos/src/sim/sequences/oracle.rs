@@ -81,6 +81,16 @@ impl Oracle {
         self.paid - self.returned
     }
 
+    /// Whether a file's payment is true, and shares its TxId with another true one. It may wait until its bank is asked.
+    pub(super) fn may_wait(&self, sequence: &Sequence, it: &Instruction) -> bool {
+        let is_true = match it.event {
+            Event::Similar => self.similar == 0 && self.is_under_way(),
+            Event::Row | Event::Pacs008 | Event::Pacs009 => self.similar > 0 && !self.is_under_way(),
+            _ => false,
+        };
+        is_true && sequence.has_uetr && it.is_timely
+    }
+
     /// Judges an answer, which may be a repeated one.
     pub(super) fn hear(
         &mut self,
@@ -99,7 +109,7 @@ impl Oracle {
         let (return_id, back) = match event {
             Event::ReturnFile | Event::Return => (Some("R1"), AMOUNT / 2),
             Event::ReturnAll => (Some("R2"), AMOUNT),
-            Event::Refund => (None, AMOUNT / 10),
+            Event::Refund => (Some("I1"), AMOUNT / 10),
             _ => (None, 0),
         };
         let is_repetition = match event {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use futures::TryStreamExt;
-use tercet_clearing::import::{self, Import, Payload};
+use tercet_clearing::import::{self, Import};
 use tercet_clearing::records::fee_marking;
 use tercet_clearing::{Context, deliver, ends, once};
 use tercet_proto::client::ClientError;
@@ -161,13 +161,17 @@ impl<'a> Player<'a> {
             }
             Event::Hold => vec![self.root("a", Kind::Hold, AMOUNT)],
             Event::TwoHolds => {
-                vec![self.root("a", Kind::Hold, AMOUNT * 6 / 10), self.root("b", Kind::Hold, AMOUNT * 4 / 10)]
+                let part = |(name, tenths)| {
+                    let hold = self.root(name, Kind::Hold, AMOUNT * tenths / 10);
+                    v1::Entry { key: format!("tercet-part:{}", hold.key), ..hold }
+                };
+                [("a", 6_i64), ("b", 4)].map(part).into()
             }
             Event::Post | Event::Void => {
                 Vec::from_iter(self.oracle.open_hold().map(|at| self.resolution(event, at)))
             }
-            Event::Return => self.shares(Some("R1"), AMOUNT / 2).await?,
-            Event::Refund => self.shares(None, AMOUNT / 10).await?,
+            Event::Return => self.shares("R1", AMOUNT / 2).await?,
+            Event::Refund => self.shares("I1", AMOUNT / 10).await?,
             Event::TimeOut => return self.let_holds_time_out().await,
             Event::CutOff => {
                 self.day += 1;
@@ -255,7 +259,7 @@ impl<'a> Player<'a> {
     }
 
     /// The entries by which a program gives back an amount, from the oldest payments that have money left. They copy the references.
-    async fn shares(&self, id: Option<&str>, mut amount: i64) -> Step<Vec<v1::Entry>> {
+    async fn shares(&self, id: &str, mut amount: i64) -> Step<Vec<v1::Entry>> {
         let mut shares = Vec::new();
         for key in &self.payments {
             let v1::StoredEntry { entry, undone, content_hash, .. } = self.get(key).await?;
@@ -264,7 +268,7 @@ impl<'a> Player<'a> {
             let left =
                 left.iter().find(|it| it.account == B && it.side() == Side::Credit).map_or(0, |it| it.amount);
             let mut references = references.or(self.root("", Kind::Hold, 0).references).unwrap_or_default();
-            id.inspect(|id| (**id).clone_into(&mut references.instruction_id));
+            id.clone_into(&mut references.instruction_id);
             shares.extend((left.min(amount) > 0).then(|| v1::Entry {
                 postings: postings([B, A], left.min(amount), "CNY"),
                 references: Some(references),
@@ -290,11 +294,12 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
-    async fn import(&mut self, path: PathBuf) -> Step {
+    /// The lines of an import. `is_confirmed`: the path is a file that repeats nothing.
+    async fn run_import(&self, path: PathBuf, is_confirmed: bool) -> Step<Vec<serde_json::Value>> {
         let expected = if path.is_dir() { self.inbox.len() } else { 1 };
         let order = import::Order {
+            not_repeated: Vec::from_iter(is_confirmed.then(|| path.display().to_string())),
             paths: vec![path],
-            payload: Some(Payload::Full),
             any_sender: true,
             ..Default::default()
         };
@@ -304,11 +309,21 @@ impl<'a> Player<'a> {
         if lines.0.len() != expected {
             return Err(format!("failed: {expected} transactions have the answers {:?}", lines.0));
         }
-        for line in lines.0 {
-            let text = |name: &str| line[name].as_str().unwrap_or_default().to_owned();
-            let (label, key) = (text("file"), text("key"));
+        Ok(lines.0)
+    }
+
+    async fn import(&mut self, path: PathBuf) -> Step {
+        for mut line in self.run_import(path, false).await? {
+            let label = line["file"].as_str().unwrap_or_default().to_owned();
             let (event, day) =
                 *self.inbox.get(&label).ok_or_else(|| failed(format!("{label} was never sent")))?;
+            let instruction = Instruction { event, label, is_file: true, is_timely: day == self.day };
+            if line["status"] == "PDNG" && self.oracle.may_wait(self.sequence, &instruction) {
+                let path = self.folder.join("inbox").join(&instruction.label);
+                line = self.run_import(path, true).await?.remove(0);
+            }
+            let text = |name: &str| line[name].as_str().unwrap_or_default().to_owned();
+            let key = text("key");
             let answer = match &*text("status") {
                 "ACSP" | "ACWC" => {
                     Answer::Accepted(line["seq"].as_u64().unwrap_or(0), text("accounting_date"))
@@ -320,7 +335,6 @@ impl<'a> Player<'a> {
             if is_payment && matches!(answer, Answer::Accepted(..)) && !self.payments.contains(&key) {
                 self.payments.push(key);
             }
-            let instruction = Instruction { event, label, is_file: true, is_timely: day == self.day };
             self.oracle
                 .hear(self.sequence, &instruction, &answer)
                 .map_err(|why| format!("{why} ({})", text("why")))?;

@@ -180,9 +180,12 @@ impl Walk<'_> {
         let (number, to) = (self.next_number(), self.bank_beside(&DIRECT, &[from]));
         let mut cover = Transfer { number, to, purpose: Purpose::Cover, ..payment.clone() };
         cover.ids.transaction_id = format!("T{number}");
-        let mut both = [payment, cover];
+        let mut both = [payment.clone(), cover];
         both.rotate_left(self.below(2));
-        for transfer in both {
+        for mut transfer in both {
+            // Only the key can tell a cover that comes first. A later one may be confirmed instead.
+            let may_confirm = self.oracle.booking_of(&payment).is_some() && self.one_in(2);
+            transfer.is_labelled = transfer.purpose == Purpose::Cover && !may_confirm;
             let channel = if self.one_in(2) { Channel::Message } else { Channel::Program };
             self.send(channel, vec![transfer]).await?;
         }
@@ -192,13 +195,12 @@ impl Walk<'_> {
     /// A bank passes a payment on to a third one, under the same UETR.
     pub(super) async fn pass_on(&mut self) -> Step {
         let from = self.bank_beside(&DIRECT, &[]);
-        let first = Transfer { to: self.bank_beside(&DIRECT, &[from]), ..self.new_payment(from) };
+        let first =
+            Transfer { to: self.bank_beside(&DIRECT, &[from]), is_chained: true, ..self.new_payment(from) };
         let (number, to) = (self.next_number(), self.bank_beside(&DIRECT, &[from, first.to]));
         let mut second = Transfer { number, from: first.to, to, ..first.clone() };
         second.ids.transaction_id = format!("T{number}");
-        // By this id, `repeat` knows that their banks must stay as they are.
-        for mut transfer in [first, second] {
-            transfer.ids.end_to_end_id = format!("CHAIN{number}");
+        for transfer in [first, second] {
             let channel = self.channel_for(&transfer);
             self.send(channel, vec![transfer]).await?;
         }
@@ -209,7 +211,12 @@ impl Walk<'_> {
     pub(super) async fn repeat(&mut self) -> Step {
         let all = self.oracle.instructions.len();
         let window = if self.one_in(2) { 12 } else { all };
-        let Some(at) = self.choose(all.saturating_sub(window)..all) else { return Ok(()) };
+        // Most instructions are payments, so the others get a draw of their own.
+        let wants_other = self.one_in(3);
+        let is_wanted =
+            |at: &usize| !wants_other || self.oracle.instructions[*at].transfer.purpose != Purpose::Payment;
+        let wanted = Vec::from_iter((all.saturating_sub(window)..all).filter(is_wanted));
+        let Some(at) = self.choose(wanted) else { return Ok(()) };
         let transfer = self.oracle.instructions[at].transfer.clone();
         let mut same = self.oracle.instructions.iter().filter(|it| it.transfer.number == transfer.number);
         let booked = self.oracle.booking_of(&transfer).map(|it| it.instruction.transfer.clone());
@@ -226,7 +233,7 @@ impl Walk<'_> {
             Purpose::Return(_) if transfer.ids.instruction_id.is_empty() => return Ok(()),
             _ => {}
         }
-        let is_alone = is_unique && !transfer.ids.end_to_end_id.starts_with("CHAIN");
+        let is_alone = is_unique && !transfer.is_chained;
         if is_paid && is_alone && transfer.purpose == Purpose::Payment && !transfer.ids.uetr.is_empty() {
             self.reword(&mut transfer);
         }

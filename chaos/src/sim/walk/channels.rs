@@ -202,6 +202,9 @@ impl Walk<'_> {
             entry.postings.extend(postings(["", account], FEE, "CNY").pop());
             it.fee = Some((*collector, FEE));
         }
+        if it.transfer.is_labelled {
+            entry.key.insert_str(0, "tercet-cover:");
+        }
         it.place.clone_from(&entry.key);
         Ok(entry)
     }
@@ -228,7 +231,8 @@ impl Walk<'_> {
                 answer => break answer.map_err(failed("an append"))?.receipts,
             };
             let other = refusal.metadata.get("seq").and_then(|seq| seq.parse().ok()).filter(|seq| {
-                refusal.reason == Reason::KeyConflict && !request.repeats_references_of.contains(seq)
+                matches!(refusal.reason, Reason::KeyConflict | Reason::ConditionFailed)
+                    && !request.repeats_references_of.contains(seq)
             });
             let answer = match refusal.reason {
                 _ if other.is_some() && sent.iter().all(|at| self.oracle.is_due(*at)) => Answer::Pending,

@@ -42,6 +42,10 @@ pub(super) struct Transfer {
     /// A return has its own id as `instruction_id`, and otherwise what it says of its payment.
     pub(super) ids: v1::References,
     pub(super) uniqueness: Uniqueness,
+    /// Whether a program says by its key that this is a cover.
+    pub(super) is_labelled: bool,
+    /// Whether it is one of several legs that pass a UETR on.
+    pub(super) is_chained: bool,
     /// The account of the customer who is paid. A return has none.
     pub(super) customer: String,
     /// What a return says of its payment beside the references: the date, and the id and definition of a message.
