@@ -215,7 +215,11 @@ impl Rules {
             // A waiver may stand in for the marker.
             form => self.table(file, &bytes, form, missing.as_deref()),
         };
-        parsed.map_err(|unread| missing.map_or(unread, Content::HeldBack))
+        parsed.map_err(|unread| match (unread, missing) {
+            // The marker alone would not be enough.
+            (Content::Unreadable(why, None), Some(missing)) => Content::HeldBack(format!("{why}; {missing}")),
+            (unread, missing) => missing.map_or(unread, Content::HeldBack),
+        })
     }
 
     /// Whether `--encoding` may be meant for other files, and would garble this one.
