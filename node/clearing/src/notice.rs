@@ -72,7 +72,7 @@ notices! {
 
     // Settlement, sessions and days.
     OneSite "one-site" "After a takeover there is no second site, and the takeover's approvers have decided to go on.",
-    SiteLost "site-lost" "An operator has accepted that risk with `policy set --site-lost`, and `health` exits with 1 until the policy is revoked.",
+    SiteLost "site-lost" "An operator has accepted that risk with `tercet policy set --site-lost`, and `health` exits with 1 until the policy is revoked.",
     DoneBefore "done-before" "Nothing is booked again, and each transfer keeps its UETR, by which the central bank knows a copy.",
     InPlan "in-plan" "`PlanSettlement` tells a program of a value date, a cover, or the state of its accounts. The plan's entries allow for it.",
     DebtNotDue "debt-not-due" "The payee's other debt is not overdue. Once it is, the doubt `payee-owes` stops the pay-out.",

@@ -196,7 +196,7 @@ fn missing(group: &v1::TakeoverGroup, plan: &v1::TakeoverPlan) -> String {
         }
         (since, 0, 0) => format!(
             "class geo: nothing is missing that was acknowledged before {}, but ALL LATER ENTRIES ARE if the city has gone on with \
-             `policy set --site-lost`, which this site cannot know",
+             `tercet policy set --site-lost`, which this site cannot know",
             utc(since)
         ),
         (since, 0, after_ms) => {
