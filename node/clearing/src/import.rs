@@ -1,7 +1,8 @@
 //! Books the payments and returns of ISO 20022 messages, CSV and xlsx files, and answers each of them.
 //!
 //! Invariants:
-//! - The same payments again book nothing and get their first answers, however the files are named or saved.
+//! - The same payments again book nothing and get their first answers, however the files are named or saved, and whatever has changed since.
+//! - The ledger alone says what repeats a payment.
 //! - Payments are booked in the order of the files, and returns after all payments.
 //! - Nothing is booked or answered in a journal that lacks a rule.
 //! - A message is answered only when the outcome of all its transactions is known.
@@ -15,13 +16,13 @@
 //! | `route` | who pays whom, and what is never booked |
 //! | `books`, `calendar` | the journal and its dates |
 //! | `missing`, `names`, `relays` | the commands that make what the journal lacks |
-//! | `keys`, `entries`, `payload` | the entry of a transaction |
+//! | `keys`, `columns`, `recall` | the key of a transaction, and the answer that lies under it |
+//! | `entries`, `payload`, `definitions` | the entry of a transaction |
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals`, `held`, `paid` | the payments of a return |
-//! | `twins`, `versions`, `rejections` | what repeats a payment or a message, and what was rejected before |
-//! | `details`, `columns`, `repetitions` | what only looks like a repetition, and what may be one |
-//! | `guard`, `history`, `claims`, `summary` | finds those in the journal, also while another import runs |
-//! | `send`, `slots` | books entries in order, and decides about keys that are taken |
+//! | `details` | whether a booked transaction has changed |
+//! | `legacy` | what the imports of earlier releases have left |
+//! | `send`, `slots` | books entries and records rejections, in order |
 //! | `run` | takes the files through these steps |
 //! | `causes`, `verdict`, `answers`, `report` | what has become of a transaction, for its bank and for the user |
 
@@ -30,17 +31,15 @@ mod books;
 mod calendar;
 mod causes;
 mod check;
-mod claims;
 mod columns;
 mod complete;
+mod definitions;
 mod details;
 mod doubts;
 mod entries;
 mod files;
 mod groups;
-mod guard;
 mod held;
-mod history;
 mod input;
 mod keys;
 mod legacy;
@@ -49,9 +48,8 @@ mod names;
 mod originals;
 mod paid;
 mod payload;
-mod rejections;
+mod recall;
 mod relays;
-mod repetitions;
 mod report;
 mod returns;
 mod route;
@@ -59,10 +57,7 @@ mod run;
 mod send;
 mod slots;
 pub(crate) mod sources;
-mod summary;
-mod twins;
 mod verdict;
-mod versions;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -74,6 +69,7 @@ use tercet_proto::text::quote;
 use self::answers::Answers;
 use self::books::Books;
 pub use self::check::{CheckedPart, Refusals};
+pub(crate) use self::definitions::definition_key;
 use self::files::InputFile;
 use self::input::{Part, Rules};
 pub(crate) use self::keys::is_imported;
@@ -81,13 +77,15 @@ use self::missing::{Needs, Present};
 pub use self::payload::Payload;
 use self::report::Report;
 pub use self::report::{Described, Finding, Listener, Recorded, Tally};
-pub(crate) use self::versions::definition_key;
 use crate::context::{Context, Host, Work};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;
 use crate::once::is_refused_as;
 use crate::overrides::Overrides;
 use crate::participants::Banks;
+
+/// The name by which `--column` says which column has the status of a row.
+const STATUS: &str = "status";
 
 /// What to import, and how.
 #[derive(Debug, Clone, Default)]
@@ -109,6 +107,10 @@ pub struct Order {
     pub assumes_same_customers: bool,
     /// The transactions that the operator knows to be no repetitions, as `FILE` or `FILE#POSITION`.
     pub not_repeated: Vec<String>,
+    /// Those that the operator rejects, in the same form.
+    pub rejected: Vec<String>,
+    /// Further statuses by which a row asks for its payment.
+    pub pay_statuses: Vec<String>,
     /// The folder for the answers.
     pub answers: Option<PathBuf>,
     pub envelope: bool,
@@ -118,7 +120,16 @@ pub struct Order {
 impl Order {
     /// Whether a row's other columns are delivered to its bank.
     const fn keeps_columns(&self) -> bool {
-        matches!(self.payload, Some(Payload::Full | Payload::Hash))
+        !matches!(self.payload, Some(Payload::None))
+    }
+
+    /// The header that the user has named as that of the status.
+    fn status_column(&self) -> Option<&str> {
+        self.table
+            .columns
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(STATUS))
+            .map(|(_, header)| header.as_str())
     }
 }
 
@@ -131,7 +142,14 @@ pub struct Import<'a> {
 impl<'a> Import<'a> {
     pub fn list(host: &dyn Host, order: &'a Order) -> Result<Self, Failure> {
         let mut files = files::list(host, order)?;
-        order.not_repeated.iter().try_for_each(|name| files::confirm(&mut files, name))?;
+        for name in &order.not_repeated {
+            let (file, selection) = files::select(&mut files, "--not-repeated", name)?;
+            file.confirmed.push(selection);
+        }
+        for name in &order.rejected {
+            let (file, selection) = files::select(&mut files, "--reject", name)?;
+            file.rejected.push(selection);
+        }
         Ok(Self { order, files })
     }
 

@@ -65,7 +65,7 @@ notices! {
     PassedOver "passed-over" "Nothing in it is booked or answered. An import exits with 6 if a file there holds complete instructions, and a delivery stops if it needs one.",
     ReadAsSent "read-as-sent" "The payment has the banks, amount and references that its sender wrote. A branch pays through its head office, a TillTm is only a wish, and text is never calculated.",
     NotCheckable "not-checkable" "`import --check` books nothing and knows no journal. The import itself decides this, and stops if it is in doubt.",
-    NotSummarised "not-summarised" "The record only saves later work: the next import reads more, or a new outbox writes files again under their old numbers.",
+    NotSummarised "not-summarised" "The record only saves later work: without it, a new outbox writes files again under their old numbers.",
     DeliveredAsAsked "delivered-as-asked" "The operator has asked for this with --begin, --void-from or --without-originals.",
     DeliveredForm "delivered-form" "The bank gets every amount and text, only in another form: as a row, or with the envelope that was recorded.",
     NoBank "no-bank" "The entry credits no bank, as a payment between wallets does, so no bank has a customer to credit.",

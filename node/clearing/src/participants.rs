@@ -41,6 +41,8 @@ pub struct Banks {
     delegates: HashMap<String, Vec<String>>,
     /// Each former delegate or alias, with the participant that it stood for.
     withdrawn: HashSet<[String; 2]>,
+    /// Only the aliases, each under its own name.
+    former_aliases: HashSet<[String; 2]>,
     /// By bank: the account that its payments use.
     accounts: HashMap<String, String>,
     /// By account: the bank that it is declared for, which may have become an alias.
@@ -93,8 +95,12 @@ impl Banks {
         }
         for (rule, _) in rules.iter().filter(|(rule, _)| rule.status() == Status::Closed) {
             let reopened = v1::AccountRule { status: Status::Open.into(), ..(*rule).clone() };
-            if let Some((_, name)) = Tie::of(&reopened) {
+            if let Some((tie, name)) = Tie::of(&reopened) {
                 let pair = [name, &rule.participant].map(|name| banks.participant(name).into_owned());
+                if tie == Tie::Alias {
+                    banks.former_aliases.insert([spelt(name), pair[1].clone()]);
+                    banks.withdrawn.insert([pair[1].clone(), pair[0].clone()]);
+                }
                 banks.withdrawn.insert(pair);
             }
         }
@@ -121,10 +127,6 @@ impl Banks {
     /// Whether only its first eight characters tie a name to its participant.
     pub(crate) fn is_undeclared_branch(&self, bank: &str) -> bool {
         bank.len() > 8 && !self.is_own_name(bank) && !self.participants.contains_key(&*bank_name(bank))
-    }
-
-    pub(crate) fn has_aliases(&self, bank: &str) -> bool {
-        !self.aliases.of(&self.participant(bank)).is_empty()
     }
 
     pub(crate) fn is_house(&self, bank: &str) -> bool {
@@ -156,13 +158,6 @@ impl Banks {
     /// The account of a bank's participant.
     pub(crate) fn account(&self, bank: &str) -> Option<&str> {
         self.accounts.get(&*self.participant(bank)).map(String::as_str)
-    }
-
-    /// Whether the journal may have entries under a name: by any rule, it leads to an account.
-    pub(crate) fn may_have_entries(&self, bank: &str) -> bool {
-        let name = bank_name(bank);
-        self.account(bank).is_some()
-            || [&*name].into_iter().chain(first_eight(&name)).any(|name| self.accounts.contains_key(name))
     }
 
     /// A branch of this head office that has accounts of its own.
@@ -207,10 +202,16 @@ impl Banks {
         [participant].into_iter().chain(self.aliases.of(participant).iter().map(String::as_str))
     }
 
-    /// What an account's participant has in common with its branches, whichever of them have accounts.
-    pub(crate) fn family(&self, account: &str) -> String {
-        let owner = self.owner(account);
-        first_eight(&owner).unwrap_or(&owner).to_owned()
+    /// Whether a bank's payments use an account, or have used it as those of an alias that is withdrawn.
+    pub(crate) fn may_have_used(&self, bank: &str, account: &str) -> bool {
+        self.owns(bank, account)
+            || self.former_aliases.contains(&[bank_name(bank).into_owned(), self.owner(account).into_owned()])
+    }
+
+    /// Every name under which files may have been imported.
+    pub(crate) fn senders(&self) -> impl Iterator<Item = &str> {
+        let delegates = self.delegates.values().flatten().chain(self.withdrawn.iter().map(|[name, _]| name));
+        self.declared().chain(delegates.map(String::as_str))
     }
 
     /// Whether an account belongs to a bank or to its head office. Unlike [`Banks::account`], this stays so when accounts are added.

@@ -31,6 +31,8 @@ pub(super) struct Declared {
     no_references: v1::References,
     pub(super) has_payment_rules: bool,
     fees: FeeAccounts,
+    /// As in the journal.
+    all_rules_from: u64,
     /// The names of the clearing house.
     houses: Vec<String>,
 }
@@ -45,6 +47,7 @@ impl Declared {
     ) -> Self {
         let houses = vec![canonical_name(&terms.sender.house).to_owned()];
         let mut declared = Self { has_payment_rules: terms.has_payment_rules, houses, ..Self::default() };
+        declared.all_rules_from = journal.all_rules_from;
         declared.add_currencies(&journal.currencies);
         let known = accounts
             .iter()
@@ -73,11 +76,24 @@ impl Declared {
         if self.has_payment_rules { Edition::Second { houses: &self.houses } } else { Edition::First }
     }
 
+    /// Whether a POST credits all that its hold credits, and so is not only its fee. Before the journal had every rule, none counted as that.
+    pub(super) fn pays_whole_hold(&self, post: &v1::StoredEntry, hold: &v1::Entry) -> bool {
+        let is_paid = |held: &v1::Posting| {
+            post.entry
+                .iter()
+                .flat_map(|it| &it.postings)
+                .any(|it| (it.side, &it.account) == (held.side, &held.account))
+        };
+        (1..post.seq).contains(&self.all_rules_from)
+            && hold.postings.iter().filter(|it| it.side() == Side::Credit).all(is_paid)
+    }
+
     /// The postings on one side of an entry that pay or are paid, and so are no fee. `undone` is the payment that the entry undoes.
     pub(super) fn principals<'a>(
         &'a self,
         entry: &'a v1::Entry,
         undone: Option<&v1::Entry>,
+        pays_whole_hold: bool,
         side: Side,
     ) -> Vec<&'a v1::Posting> {
         let mut postings = Vec::from_iter(self.of_banks(entry, side));
@@ -89,7 +105,8 @@ impl Declared {
                     None => (account, Purpose::Other),
                 });
             // The payload of such a POST is about its hold's payee.
-            let is_fee_of_hold = parties.is_fee() && undone.unwrap_or(entry).kind() == Kind::Post;
+            let is_fee_of_hold =
+                parties.is_fee() && !pays_whole_hold && undone.unwrap_or(entry).kind() == Kind::Post;
             let of_side =
                 if (side == Side::Credit) == undone.is_none() { parties.payees } else { parties.payers };
             postings.retain(|it| !is_fee_of_hold && of_side.iter().any(|party| party.account == it.account));

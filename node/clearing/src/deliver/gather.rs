@@ -15,6 +15,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
 
 use super::batch::Batch;
+use super::declared::Declared;
 use super::sort::{Item, Sorter};
 use super::targets::Targets;
 use crate::context::Context;
@@ -34,7 +35,7 @@ pub(super) struct Gatherer<'a> {
     journal: String,
     holds: HoldCache<'a>,
     chunks: BoxStream<'a, Result<Vec<Read>, Failure>>,
-    has_payment_rules: bool,
+    declared: Arc<Declared>,
     /// What is read and not sorted yet.
     items: VecDeque<Result<Item, ClientError>>,
 }
@@ -43,9 +44,9 @@ impl<'a> Gatherer<'a> {
     pub(super) fn new(context: Context<'a>, request: v1::ReadRequest, sorter: &Sorter<'_>) -> Self {
         let (declared, journal) = (Arc::new(sorter.declared()), request.journal.clone());
         let holds = HoldCache::new(context.journals, &request);
-        let has_payment_rules = declared.has_payment_rules;
+        let shared = Arc::clone(&declared);
         let chunks = context.journals.read(request).ready_chunks(CHUNK_ENTRIES).map(move |chunk| {
-            let declared = Arc::clone(&declared);
+            let declared = Arc::clone(&shared);
             context.host.start(move || {
                 let made = |stored: Result<v1::StoredEntry, ClientError>| {
                     let made = stored.as_ref().ok().and_then(|stored| declared.message(stored));
@@ -59,7 +60,7 @@ impl<'a> Gatherer<'a> {
             journal,
             holds,
             chunks: chunks.buffered(CHUNKS_IN_FLIGHT).fuse().boxed(),
-            has_payment_rules,
+            declared,
             items: VecDeque::new(),
         }
     }
@@ -68,7 +69,7 @@ impl<'a> Gatherer<'a> {
     async fn add(&mut self, chunk: Vec<Read>) -> Result<(), ClientError> {
         let entries: Vec<_> = chunk.iter().flat_map(|(stored, _)| stored).collect();
         let mut holds = self.holds.holds_of(&entries).await?.into_iter();
-        let has_payment_rules = self.has_payment_rules;
+        let has_payment_rules = self.declared.has_payment_rules;
         let targets = Targets { client: self.context.journals, journal: &self.journal, has_payment_rules };
         let mut targets = targets.find(&entries).await?;
         for (stored, made) in chunk {
@@ -81,7 +82,16 @@ impl<'a> Gatherer<'a> {
                     return Ok(());
                 }
             };
-            holds.next().flatten().iter().for_each(|hold| fill(&mut stored, hold));
+            let hold = holds.next().flatten();
+            hold.iter().for_each(|hold| fill(&mut stored, hold));
+            let target = targets.remove(&stored.seq);
+            let undone = target.as_ref().and_then(|it| Some((&it.stored, it.hold.as_ref()?.entry.as_ref()?)));
+            let pays_whole_hold = match (&hold, undone) {
+                (Some(hold), _) => self.declared.pays_whole_hold(&stored, hold),
+                (None, undone) => {
+                    undone.is_some_and(|(post, hold)| self.declared.pays_whole_hold(post, hold))
+                }
+            };
             let mut open = self.take_open_return();
             let first = open.as_ref().and_then(|item| item.stored.entry.as_ref());
             let is_share = booked_as(&stored, Kind::Reversal)
@@ -92,7 +102,7 @@ impl<'a> Gatherer<'a> {
                     open.shares.push(stored);
                     None
                 }
-                None => Some(Item { target: targets.remove(&stored.seq), stored, made, shares: Vec::new() }),
+                None => Some(Item { target, stored, made, pays_whole_hold, shares: Vec::new() }),
             };
             self.items.extend(open.into_iter().chain(item).map(Ok));
         }
@@ -101,7 +111,7 @@ impl<'a> Gatherer<'a> {
 
     /// Takes out the last item, if it undoes a POST, so that further shares may follow it.
     fn take_open_return(&mut self) -> Option<Item> {
-        let joins_shares = self.has_payment_rules && !Mutant::SharesDelivered.is_planted();
+        let joins_shares = self.declared.has_payment_rules && !Mutant::SharesDelivered.is_planted();
         let is_open = |item: &Item| joins_shares && item.target.as_ref().is_some_and(|it| it.hold.is_some());
         self.items.pop_back_if(|item| item.as_ref().is_ok_and(is_open))?.ok()
     }

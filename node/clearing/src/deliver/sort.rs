@@ -29,6 +29,8 @@ pub(super) struct Item {
     /// Its [`Declared::message`].
     pub(super) made: Option<(MessageType, String)>,
     pub(super) target: Option<Target>,
+    /// [`Declared::pays_whole_hold`], of it or of its target.
+    pub(super) pays_whole_hold: bool,
     /// The entries behind it that are further shares of the same return.
     pub(super) shares: Vec<v1::StoredEntry>,
 }
@@ -99,7 +101,7 @@ impl<'h> Sorter<'h> {
 
     /// Adds the journal's next item to a batch. After a failure, the batch is as before.
     pub(super) fn sort(&mut self, item: Item, batch: &mut Batch) -> Result<(), Failure> {
-        let Item { mut stored, made, target, shares } = item;
+        let Item { mut stored, made, target, pays_whole_hold, shares } = item;
         let seq = stored.seq;
         let unknown =
             || Failure::failed(format!("this version of tercet does not know the entry with seq {seq}"));
@@ -137,7 +139,9 @@ impl<'h> Sorter<'h> {
                 let (currency, reference) = (it.currency.clone(), it.reference.clone());
                 (Status { status: status.to_owned(), session: it.session, currency, reference }, stored.seq)
             })),
-            _ if is_payment(entry) || target.is_some() => self.transfer(stored, entry, target, batch)?,
+            _ if is_payment(entry) || target.is_some() => {
+                self.transfer(stored, entry, target, pays_whole_hold, batch)?
+            }
             _ => {}
         }
         batch.has_news |= !is_delivery_key(&entry.key);
@@ -155,13 +159,12 @@ impl<'h> Sorter<'h> {
         stored: &'e v1::StoredEntry,
         entry: &'e v1::Entry,
         target: Option<(&Target, &'e v1::Entry)>,
+        pays_whole_hold: bool,
         batch: &mut Batch,
     ) -> Result<(), Failure> {
         let (declared, sources) = (&self.declared, &mut self.sources);
         let is_credit = declared.of_banks(entry, Side::Credit).next().is_some();
-        // A row is restored only where delivery would stop otherwise, so that the plans of 0.4.0 keep their bytes.
-        let details =
-            if is_credit { sources.details(entry, !self.may_lack_originals)? } else { Details::Foreign };
+        let details = if is_credit { sources.details(entry)? } else { Details::Foreign };
         if details == Details::Missing && !self.may_lack_originals {
             let why = format!(
                 "delivery has stopped at seq {} (key {}): the journal does not keep its details, so it needs the original. \
@@ -171,7 +174,7 @@ impl<'h> Sorter<'h> {
             );
             return Err(Failure::new(FailureKind::InPart, why));
         }
-        let paid_details = target.map(|(_, paid)| sources.details(paid, false)).transpose()?;
+        let paid_details = target.map(|(_, paid)| sources.details(paid)).transpose()?;
         let is_return = entry.link.as_ref().is_some_and(|link| link.relation() == Relation::Returns);
         let is_pair = entry.postings.len() == 2;
         let message = |booked: Booked<'_>| match (&details, target) {
@@ -219,7 +222,7 @@ impl<'h> Sorter<'h> {
             programs.map(|it| &it.payload[..]).find(|payload| !payload.is_empty()).unwrap_or_default();
         let undone = target.map(|(_, paid)| paid);
         let [payers, payees] =
-            [Side::Debit, Side::Credit].map(|side| declared.principals(entry, undone, side));
+            [Side::Debit, Side::Credit].map(|side| declared.principals(entry, undone, pays_whole_hold, side));
         // A payload may be about every posting, so a bank gets it only if it is the one that pays, or is paid.
         let counterpart = |posting: &v1::Posting| {
             let (own, other) =

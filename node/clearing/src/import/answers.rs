@@ -1,6 +1,7 @@
 //! Writes the answer to a message or a table.
 //!
-//! Invariants: an answer's name has a hash of what it answers, so it replaces only an earlier answer to the same; its `MsgId` is a hash of
+//! Invariants: an answer's name has a hash of what it answers, and of a sender that may not send it, so it replaces only an
+//! earlier answer to the same; its `MsgId` is a hash of
 //! what it says, too, so a bank can tell a repeated answer from a new one.
 
 use std::fs::File;
@@ -17,11 +18,13 @@ use tercet_iso20022::write::xml::Heading;
 use tercet_iso20022::write::{WriteError, derived_id};
 use tercet_proto::canonical::Sha256;
 
+use super::causes::Cause;
 use super::files::{ANSWER_ID_DIGITS, CSV_ANSWER, InputFile, XML_ANSWER};
 use super::input::{Part, Said};
 use super::verdict::Verdict;
 use crate::context::Host;
 use crate::failure::Failure;
+use crate::participants::bank_name;
 use crate::text::{hex, printable};
 
 /// It names no banks, so that no import takes an answer for payments.
@@ -62,9 +65,14 @@ impl<'a> Summary<'a> {
                 sender.map_or(it.debited_agent, |first| if first == it.debited_agent { first } else { "" }),
             );
         }
+        let is_refused = verdicts.iter().any(|verdict| verdict.cause == Some(Cause::OtherSender));
+        let id = match part.rules.order.sender.as_deref().filter(|_| is_refused) {
+            Some(sender) => derived_id(&[part.hash().as_bytes(), bank_name(sender).as_bytes()]),
+            None => part.hash(),
+        };
         let sender = part.rules.order.sender.as_deref().or(sender).filter(|sender| !sender.is_empty());
         Self {
-            id: part.hash(),
+            id,
             verdicts: hex(&said.finalize()),
             sender,
             is_member: part.message().zip(sender).is_some_and(|(it, bank)| it.names_as_member(bank)),

@@ -5,9 +5,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
+use tercet_ledger::identity::Origin;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::{ClientError, Found};
+use tercet_proto::limits::MAX_FIND_REFERENCES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
@@ -19,9 +21,9 @@ use tercet_proto::v1::get_entry_request::By;
 use super::Order;
 use super::answers::Answers;
 use super::calendar::{Calendar, date_text};
-use super::keys::{Key, LAST_ATTEMPT};
+use super::keys::{LAST_ATTEMPT, attempt_key};
 use super::missing::Present;
-use crate::context::{Context, Host, Journals};
+use crate::context::{Context, Journals};
 use crate::failure::Failure;
 use crate::house::{DEFAULT_HOUSE, settlement_participants};
 use crate::once::{self, is_refused_as};
@@ -34,14 +36,22 @@ const LOOKUPS_IN_FLIGHT: usize = 32;
 /// The first and the last date of a search, as FindEntries understands them.
 pub(super) type Dates = (Option<BusinessDate>, Option<BusinessDate>);
 
+/// The entries under the attempts of some keys.
+#[derive(Default)]
+pub(super) struct Attempts(HashMap<String, Vec<v1::StoredEntry>>);
+
+impl Attempts {
+    pub(super) fn of(&self, stem: &str) -> &[v1::StoredEntry] {
+        self.0.get(stem).map_or(&[], Vec::as_slice)
+    }
+}
+
 /// A journal, with what an import has to know of it.
 pub(super) struct Books<'a> {
     pub(super) client: &'a dyn Journals,
-    pub(super) host: &'a dyn Host,
     pub(super) journal: String,
     pub(super) settings: v1::Journal,
     pub(super) calendar: Calendar,
-    pub(super) head_seq: u64,
     pub(super) answers: Option<Answers<'a>>,
     pub(super) currencies: Vec<CurrencySpec>,
     pub(super) banks: Arc<Banks>,
@@ -61,7 +71,7 @@ impl<'a> Books<'a> {
         settings: v1::Journal,
         order: &Order,
     ) -> Result<Self, Failure> {
-        let (Context { journals: client, host }, journal) = (context, settings.name.clone());
+        let (Context { journals: client, .. }, journal) = (context, settings.name.clone());
         if settings.all_rules_from == 0 {
             let why = "import waits until the raise to level 6 has given this journal every rule. Nothing is booked or answered: import the \
                        same files then";
@@ -78,12 +88,10 @@ impl<'a> Books<'a> {
             roles: rules.map(|rule| (rule.account.clone(), rule.role())).collect(),
             has_settlement_account: !declared.is_empty(),
             calendar: Calendar::read(client, &settings).await?,
-            head_seq: settings.head.as_ref().map_or(0, |head| head.seq),
             currencies: currencies_of(&settings),
             banks: Arc::new(Banks::new(&accounts, &system)),
             system,
             client,
-            host,
             journal,
             settings,
         })
@@ -106,57 +114,63 @@ impl<'a> Books<'a> {
         entry.postings.iter().any(|it| self.roles.get(&it.account).is_none_or(|role| *role == Role::Customer))
     }
 
-    /// Whether the journal records the rejections of transactions with this date. Those of a closed date cannot be booked anyway.
-    pub(super) fn records_rejections(&self, date: BusinessDate) -> bool {
-        !self.calendar.is_closed(date)
-    }
-
-    /// The entry that has a key.
-    pub(super) async fn entry(&self, key: String) -> Result<Option<v1::StoredEntry>, ClientError> {
-        match once::get(self.client, &self.journal, By::Key(key)).await {
-            Ok(stored) => Ok(Some(detached(stored))),
-            Err(error) if is_refused_as(&error, Reason::EntryNotFound) => Ok(None),
-            Err(error) => Err(error),
+    /// The entries that have one of these keys, or have claimed one of these UETRs.
+    pub(super) async fn named(&self, names: Vec<String>) -> Result<Vec<v1::StoredEntry>, ClientError> {
+        let look_up = async |references: Vec<String>| {
+            let journal = self.journal.clone();
+            let request = v1::FindEntriesRequest { journal, references, by_name: true, ..Default::default() };
+            Ok::<_, ClientError>(self.client.find_entries(&request).await?.entries)
+        };
+        let (mut names, mut lookups) = (names.into_iter().peekable(), Vec::new());
+        while names.peek().is_some() {
+            lookups.push(look_up(names.by_ref().take(MAX_FIND_REFERENCES).collect()));
         }
+        Ok(concurrently(lookups).await?.into_iter().flatten().collect())
     }
 
-    /// The entries that have one of these keys, in the order of the keys.
-    pub(super) async fn entries(&self, keys: BTreeSet<String>) -> Result<Vec<v1::StoredEntry>, ClientError> {
-        let found = concurrently(keys.into_iter().map(|key| self.entry(key)).collect()).await?;
-        Ok(found.into_iter().flatten().collect())
-    }
-
-    /// Goes through the entries under the attempts of a key, until `pick` takes one.
-    pub(super) async fn find_attempt<T>(
+    /// Looks up the attempts of some keys, each up to the first that is free or has booked its transaction.
+    pub(super) async fn attempts(
         &self,
-        key: Key,
-        pick: impl Fn(v1::StoredEntry) -> Option<T>,
-    ) -> Result<Option<T>, ClientError> {
+        stems: impl Iterator<Item = &String>,
+    ) -> Result<Attempts, ClientError> {
+        let (mut found, mut keys) = (Attempts::default(), Vec::from_iter(stems.cloned()));
         for attempt in 1..=LAST_ATTEMPT {
-            let Some(stored) = self.entry(key.text(attempt)).await? else { break };
-            if let Some(picked) = pick(stored) {
-                return Ok(Some(picked));
+            let suffix = attempt_key("", attempt);
+            for stored in self.named(std::mem::take(&mut keys)).await? {
+                let Some(entry) = &stored.entry else { continue };
+                let stem = entry.key.strip_suffix(&suffix).unwrap_or(&entry.key).to_owned();
+                // The key of an earlier release may have booked another transaction.
+                let is_last =
+                    stored.refused.is_none() && !entry.postings.is_empty() && Origin::of(&stem).is_some();
+                let attempts = found.0.entry(stem.clone()).or_default();
+                if attempts.len() < attempt {
+                    keys.extend((!is_last).then(|| attempt_key(stem, attempt + 1)));
+                    attempts.push(stored);
+                }
             }
         }
-        Ok(None)
+        Ok(found)
     }
 
-    /// The entries from one seq to another, or with 0 to the end.
-    pub(super) fn read(
+    /// The entries that have these seqs.
+    pub(super) async fn by_seqs(
         &self,
-        from_seq: u64,
-        to_seq: u64,
-    ) -> BoxStream<'a, Result<v1::StoredEntry, ClientError>> {
-        let journal = self.journal.clone();
-        self.client.read(v1::ReadRequest { journal, from_seq, to_seq, ..Default::default() })
+        seqs: impl Iterator<Item = u64>,
+    ) -> Result<HashMap<u64, v1::StoredEntry>, ClientError> {
+        let look_up = async |seq| match once::get(self.client, &self.journal, By::Seq(seq)).await {
+            Err(error) if is_refused_as(&error, Reason::EntryNotFound) => Ok(None),
+            found => found.map(|stored| Some((seq, stored))),
+        };
+        let lookups =
+            Vec::from_iter(BTreeSet::from_iter(seqs.filter(|seq| *seq > 0)).into_iter().map(look_up));
+        Ok(concurrently(lookups).await?.into_iter().flatten().collect())
     }
 
-    /// The entries with one of these references or keys. The node may leave out those before `from_seq`.
+    /// The entries with one of these references or keys.
     pub(super) async fn find(
         &self,
         references: &[impl AsRef<str>],
         (from, to): Dates,
-        from_seq: u64,
     ) -> Result<Found, ClientError> {
         if references.is_empty() {
             return Ok(Found::default());
@@ -166,7 +180,6 @@ impl<'a> Books<'a> {
             references: references.iter().map(|it| it.as_ref().to_owned()).collect(),
             from_date: date_text(from),
             to_date: date_text(to),
-            from_seq,
             ..Default::default()
         };
         match self.client.find_entries(&request).await {
@@ -175,25 +188,26 @@ impl<'a> Books<'a> {
         }
     }
 
-    /// Appends entries that may use the references of some earlier ones again, and gives a receipt for each.
-    pub(super) async fn append(
-        &self,
-        entries: Vec<v1::Entry>,
-        on_refusal: OnRefusal,
-        repeats_references_of: Vec<u64>,
-    ) -> Result<Vec<v1::Receipt>, ClientError> {
-        let (journal, on_refusal) = (self.journal.clone(), on_refusal.into());
-        let request =
-            v1::AppendRequest { journal, entries, on_refusal, repeats_references_of, ..Default::default() };
-        Ok(self.client.append(request).await?.receipts)
+    /// A note on the journal's date. If a cut-off refuses it, it keeps its key and its payload, and serves as well.
+    pub(super) fn note(&self, key: String, payload: Vec<u8>) -> v1::Entry {
+        let (kind, business_date) = (v1::entry::Kind::Note.into(), date_text(self.calendar.today));
+        v1::Entry { key, kind, business_date, payload: payload.into(), ..Default::default() }
     }
 
     /// Appends notes, of which some may have lost their keys.
-    pub(super) async fn append_notes(&self, notes: Vec<v1::Entry>) -> Result<Vec<v1::Receipt>, ClientError> {
-        if notes.is_empty() {
+    pub(super) async fn append_notes(
+        &self,
+        entries: Vec<v1::Entry>,
+    ) -> Result<Vec<v1::Receipt>, ClientError> {
+        if entries.is_empty() {
             return Ok(Vec::new());
         }
-        self.append(notes, OnRefusal::Record, Vec::new()).await
+        let (journal, on_refusal) = (self.journal.clone(), OnRefusal::Record.into());
+        Ok(self
+            .client
+            .append(v1::AppendRequest { journal, entries, on_refusal, ..Default::default() })
+            .await?
+            .receipts)
     }
 }
 
@@ -216,17 +230,6 @@ pub(super) fn currencies_of(journal: &v1::Journal) -> Vec<CurrencySpec> {
         Some(CurrencySpec { code: it.code.as_bytes().try_into().ok()?, digits: it.digits().try_into().ok()? })
     };
     journal.currencies.iter().filter_map(spec).collect()
-}
-
-/// Frees the buffer of the answer that an entry came in.
-pub(super) fn detached(mut stored: v1::StoredEntry) -> v1::StoredEntry {
-    let copy = bytes::Bytes::copy_from_slice;
-    if let Some(entry) = &mut stored.entry {
-        entry.payload = copy(&entry.payload);
-        entry.link.iter_mut().for_each(|link| link.content_hash = copy(&link.content_hash));
-    }
-    let (entry_hash, chain_hash) = Default::default();
-    v1::StoredEntry { content_hash: copy(&stored.content_hash), entry_hash, chain_hash, ..stored }
 }
 
 /// All messages of a journal name one clearing house, so the user cannot contradict its SETTLEMENT account.

@@ -1,7 +1,9 @@
 //! Why a transaction is not booked, and what its bank is told. The bank reads each sentence, so none names a balance or a limit.
 //!
-//! Invariant: what a later import may book is pending; a rejection whose reason may pass is recorded, so that it stays.
+//! Invariant: what a later import may book is pending; a rejection whose reason may pass is recorded, so that it stays;
+//! no code is ever taken out of [`CODES`].
 
+use tercet_iso20022::message::{FaultCode, Transaction};
 use tercet_proto::reason::Reason;
 
 /// How an answer is kept from changing.
@@ -11,14 +13,15 @@ pub(super) enum Finality {
     Pending,
     /// The rejection follows from the file, or from an entry under the transaction's own key.
     Lasting,
-    /// The reason for the rejection may pass, so a NOTE records it.
+    /// The reason for the rejection may pass, so a NOTE under the transaction's key records it.
     Recorded,
+    /// The same for a rejection that holds only for its sender, and so has a key of its own.
+    OfSender,
 }
 
-/// The codes of the rejections that are recorded. The journal stores their places.
-pub(super) const RECORDED_CODES: [&str; 5] = ["AM05", "AG01", "AG03", "AGNT", "AM03"];
+/// The codes that a recorded rejection may have.
+pub(super) const CODES: [&str; 7] = ["AM05", "AG01", "AG03", "AGNT", "AM03", "MS03", "NARR"];
 
-const BOOKED: &str = "a payment with this UETR, or this date and TxId, is booked already";
 const OF_0_3_0: &str =
     "version 0.3.0 may have answered it so, and its bank may have sent it again since under other references";
 
@@ -28,8 +31,14 @@ macro_rules! causes {
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(super) enum Cause {
             $($variant,)*
-            /// It was rejected with the code that has this place in [`RECORDED_CODES`].
-            RejectedBefore(u8),
+            /// It repeats the entry with this seq.
+            Duplicate(u64),
+            /// It may repeat that entry.
+            MayRepeat(u64),
+            /// It is a row with that entry's id and date, and differs from it.
+            ChangedRow(u64),
+            /// A release up to 0.5.0 has rejected it with this code.
+            RejectedBefore(&'static str),
             /// The journal has refused it for good.
             Refused(Reason),
             /// The journal has refused it without recording that.
@@ -41,9 +50,20 @@ macro_rules! causes {
             pub(super) fn answer(self) -> (Finality, &'static str, &'static str) {
                 match self {
                     $(Self::$variant => (Finality::$finality, $code, $sentence),)*
-                    Self::RejectedBefore(place) => (
+                    Self::Duplicate(_) => (Finality::Recorded, "AM05", "it repeats the transaction that is booked as seq"),
+                    Self::MayRepeat(_) => (
+                        Finality::Pending,
+                        "NARR",
+                        "it may repeat a booked transaction, and waits for the clearing house. Do not send it again. An id that is used only once avoids the wait",
+                    ),
+                    Self::ChangedRow(_) => (
+                        Finality::Pending,
+                        "NARR",
+                        "a row with this id and date is booked and stands; this one differs, and waits for the clearing house. An id that is used only once avoids the wait",
+                    ),
+                    Self::RejectedBefore(code) => (
                         Finality::Recorded,
-                        RECORDED_CODES.get(usize::from(place)).unwrap_or(&"NARR"),
+                        code,
                         "it was rejected before, and stays rejected; its bank may send it under a new MsgId or id",
                     ),
                     Self::Refused(reason) => of_refusal(reason),
@@ -51,8 +71,20 @@ macro_rules! causes {
                 }
             }
 
-            pub(super) fn finality(self) -> Finality {
-                self.answer().0
+            /// A journal may get a currency that a file is at fault for.
+            pub(super) fn finality(self, it: &Transaction<'_>) -> Finality {
+                match &it.fault {
+                    Some(fault) if fault.code == FaultCode::NoCurrency => Finality::Recorded,
+                    _ if matches!(self, Self::Refused(_)) => Finality::Recorded,
+                    _ => self.answer().0,
+                }
+            }
+
+            pub(super) const fn repeated_seq(self) -> Option<u64> {
+                match self {
+                    Self::Duplicate(seq) | Self::MayRepeat(seq) | Self::ChangedRow(seq) => Some(seq),
+                    _ => None,
+                }
             }
 
             /// Why it may be a true payment all the same, which the operator can confirm.
@@ -60,6 +92,7 @@ macro_rules! causes {
                 match self {
                     $($(Self::$variant => Some($doubt),)?)*
                     Self::RejectedBefore(_) => Some("that bank may have paid it in another way since"),
+                    Self::MayRepeat(_) | Self::ChangedRow(_) => Some("ask its bank whether both are meant"),
                     _ => None,
                 }
             }
@@ -74,42 +107,35 @@ causes! {
     OtherMethod: Lasting, "AG03", "SttlmMtd is none of CLRG, INDA and INGA";
     Timed: Lasting, "AG03", "settlement is by session, so SttlmTmReq (FrTm, RjctTm, CLSTm) and XpryDtTm cannot be kept";
     Copy: Lasting, "AG03", "CpyDplct says that the message is only for information";
-    Test: Lasting, "AG03", "BizSvc or TstCode says that the message is a test";
+    Test: Recorded, "AG03", "BizSvc or TstCode says that the message is a test";
     Forwarded: Lasting, "RC03", "it has a PrvsInstgAgt, but no InstgAgt that pays";
     NoBanks: Lasting, "RC03", "a group return needs InstgAgt or InstdAgt";
+    NoReference: Lasting, "CH21", "it has no UETR, TxId or EndToEndId, by which a repetition could be recognised";
     Repeated: Lasting, "AM05", "an earlier transaction of this message has the same reference";
+    NotToPay: Pending, "NARR", "its status does not ask for the payment";
 
     // The journal's banks, dates and currencies.
-    OtherSender: Recorded, "AG01", "the sender is not the paying bank, and is not declared to act for it";
+    OtherSender: OfSender, "AG01", "the sender is not the paying bank, and is not declared to act for it";
     FutureDate: Pending, "DT04", "its business date is not open yet";
     NoZone: Pending, "NARR", "its only date is an instant, whose business date needs a time zone: the clearing house has to import it with --time-zone";
     UnknownPayer: Pending, "DNOR", "the paying bank has no POSITION account";
     UnknownPayee: Pending, "CNOR", "the receiving bank has no POSITION account";
-    OtherDigits: Lasting, "AM03", "the journal has this currency with other decimals than ISO 4217";
+    OtherDigits: Recorded, "AM03", "the journal has this currency with other decimals than ISO 4217";
     CreditLimit: Lasting, "AM23", "it exceeds the receiving bank's limit";
 
     // Earlier transactions.
-    KeyTaken: Lasting, "AM05", "a transaction with this reference was received before";
-    KeysUsedUp: Lasting, "AM05", "this reference was rejected nine times; a new one is needed";
-    MayRepeat: Pending, "NARR", "it looks like a transaction that is booked, and waits until the clearing house knows that it is another one",
-        doubt: "ask its bank whether both are meant";
-    ChangedRow: Pending, "NARR",
-        "a payment with this id, banks and amount is booked and stands, but its text has changed; do not send it again unless it is another payment";
-    ChangedMessage: Lasting, "AM05",
-        "another message with this MsgId was received, and payments lack TxId and UETR: send only what is not booked, under a new MsgId";
-    Twin: Recorded, "AM05", BOOKED;
-    TwinOrBranch: Recorded, "AM05", BOOKED, doubt: "it has another UETR or branch than the booked payment, but the same id, receiving bank and amount";
-    TwinOrCover: Recorded, "AM05", BOOKED, doubt: "one of the two may be the cover of the other, which the journal does not tell";
-    RefusedAsTwin: Recorded, "AM05", BOOKED, doubt: OF_0_3_0;
+    OtherCustomers: Lasting, "AM05", "a payment with this MsgId and these references is booked, for other customers";
+    ChangedMessage: Pending, "NARR",
+        "a payment with this MsgId and these references is booked and stands, but its text has changed; do not send it again unless it is another payment";
+    ByOperator: Recorded, "MS03", "the clearing house has rejected it; a payment that was accepted before under its references stands";
+    RefusedAsTwin: Recorded, "AM05", "a payment with this date and TxId is booked already", doubt: OF_0_3_0;
     RefusedAsTimed: Recorded, "AG03", "a payment with TillTm may have been refused before, and stays refused", doubt: OF_0_3_0;
-    ReturnedAlike: Recorded, "AM05", "this amount of the payment was returned before; a further return needs an RtrId",
-        doubt: "it cannot be told from a true second return";
-    ReturnedById: Recorded, "AM05", "a return of the payment with this RtrId is booked already";
     ReturnedMeanwhile: Pending, "NARR", "another return of its payment was booked at the same time; the next import decides this one";
 
     // The payment of a return.
     NoPayment: Pending, "NARR", "no booked payment has the references and banks of this return";
     SeveralPayments: Pending, "NARR", "several booked payments have the references of this return";
+    Undated: Pending, "NARR", "not all dates could be searched for its payment: state OrgnlIntrBkSttlmDt, OrgnlUETR or OrgnlClrSysRef";
     NotPaid: Recorded, "AGNT", "the returning bank did not receive the payment";
     NotReturnable: Pending, "NARR", "the payment is not from bank to bank in one currency: its program has to return it";
     OfWallet: Pending, "NARR", "the payment has moved a customer's account in the journal: its program has to return it";
@@ -117,7 +143,7 @@ causes! {
     NotDivisible: Pending, "NARR", "the payment was posted in parts: return each with its own RtrId, and its seq as OrgnlClrSysRef";
     WrongMessageId: Pending, "NARR", "the payment with these references came in another message than OrgnlMsgId";
     WrongMessageType: Pending, "NARR", "the payment with these references is of another type than OrgnlMsgNmId";
-    WrongReference: Pending, "NARR", "the payment has another OrgnlInstrId, OrgnlEndToEndId, OrgnlTxId or OrgnlClrSysRef";
+    WrongReference: Pending, "NARR", "the payment has another OrgnlInstrId, OrgnlEndToEndId, OrgnlTxId, OrgnlUETR or OrgnlClrSysRef";
     WrongAmount: Pending, "NARR", "the payment has another amount or currency than OrgnlIntrBkSttlmAmt or OrgnlTxRef";
     WrongDate: Pending, "NARR", "the payment has another date than OrgnlIntrBkSttlmDt or OrgnlTxRef";
     WrongAgent: Pending, "NARR", "the payment has another DbtrAgt or CdtrAgt than OrgnlTxRef";

@@ -1,21 +1,17 @@
 //! Finds out what the files hold.
 //!
-//! Invariant: each file is judged alone, without a journal, unless a payment looks like an earlier one; nothing is sent
-//! or written.
+//! Invariant: each file is judged alone, without a journal; nothing is sent or written.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use tercet_iso20022::message::MessageType;
 use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::money::format_amount;
 
-use super::causes::Cause;
 use super::doubts;
 use super::files::InputFile;
-use super::input::{Instruction, Part, Rules};
-use super::repetitions::{self, Fingerprint, Shared};
+use super::input::{Part, Rules};
 use super::report::{Described, FAULTS_SHOWN, Finding, Listener};
 use super::verdict::reason;
 use crate::Notice;
@@ -59,8 +55,6 @@ struct Check<'a> {
     listener: &'a mut dyn Listener,
     parts: Vec<CheckedPart>,
     refused: Refusals,
-    /// By what later payments may share with it: the first payment's fingerprint, its file, and its line.
-    seen: HashMap<u64, (Fingerprint, &'a InputFile, u32)>,
 }
 
 pub(super) fn check(
@@ -68,8 +62,8 @@ pub(super) fn check(
     rules: &Rules,
     listener: &mut dyn Listener,
 ) -> Result<(Vec<CheckedPart>, Refusals), Failure> {
-    let (parts, refused, seen) = Default::default();
-    let mut check = Check { listener, parts, refused, seen };
+    let (parts, refused) = Default::default();
+    let mut check = Check { listener, parts, refused };
     for file in files {
         rules.read(file).iter().try_for_each(|part| check.part(part))?;
         check.listener.advance(file.bytes)?;
@@ -77,8 +71,8 @@ pub(super) fn check(
     Ok((check.parts, check.refused))
 }
 
-impl<'a> Check<'a> {
-    fn part(&mut self, part: &Part<'a>) -> Result<(), Failure> {
+impl Check<'_> {
+    fn part(&mut self, part: &Part<'_>) -> Result<(), Failure> {
         self.listener.notify_all_of(part);
         let is_open =
             |it: &&crate::overrides::Finding| !doubts::is_overridden(&part.rules.order, part.file, it.doubt);
@@ -96,11 +90,7 @@ impl<'a> Check<'a> {
         let before = self.refused.transactions;
         let mut sums: BTreeMap<CurrencySpec, i128> = BTreeMap::new();
         for it in part.transactions() {
-            let repeated =
-                reason(&it, it.objection).is_none().then(|| self.repeated(part.file, &it)).flatten();
-            let is_held = repeated.as_ref().is_some_and(|(shared, _)| shared.holds_back());
-            let (refusal, why) =
-                reason(&it, it.objection.or(is_held.then_some(Cause::MayRepeat))).unwrap_or_default();
+            let (refusal, why) = reason(&it, it.objection).unwrap_or_default();
             if !refusal.is_empty() {
                 self.refused.transactions += 1;
                 if self.refused.transactions <= FAULTS_SHOWN {
@@ -109,12 +99,8 @@ impl<'a> Check<'a> {
             } else if let Some(amount) = it.amount {
                 *sums.entry(amount.currency).or_default() += i128::from(amount.minor_units);
             }
-            let repeated = repeated.map(|(_, why)| why);
-            repeated.iter().for_each(|why| self.listener.notify_at(Notice::NotCheckable, &it, why));
             if self.listener.wants_findings() {
-                let mut described = Described::of(&it);
-                described.warnings.extend(repeated);
-                self.listener.finding(&Finding::Checked { described, refusal, why })?;
+                self.listener.finding(&Finding::Checked { described: Described::of(&it), refusal, why })?;
             }
         }
         let sum = |(currency, sum): (CurrencySpec, i128)| {
@@ -130,25 +116,6 @@ impl<'a> Check<'a> {
         let counts = Some([part.len() as u64, self.refused.transactions - before]);
         self.row(part, counts, sums);
         Ok(())
-    }
-
-    /// What a payment shares with an earlier one of these files, also in words.
-    fn repeated(&mut self, file: &'a InputFile, it: &Instruction<'_>) -> Option<(Shared, String)> {
-        if !matches!(it.part.kind, MessageType::Pacs008 | MessageType::Pacs009) || it.is_confirmed() {
-            return None;
-        }
-        let mut warning = None;
-        for print in repetitions::of_payment(it).into_iter().flatten() {
-            let (first, file, line) = *self.seen.entry(print.same).or_insert((print, file, it.line));
-            if print.repeats(first) && warning.is_none() {
-                let shared = print.shared.words();
-                warning = Some((
-                    print.shared,
-                    format!("it may repeat {}:{line}, which has {shared}", file.shown()),
-                ));
-            }
-        }
-        warning
     }
 
     fn row(&mut self, part: &Part<'_>, counts: Option<[u64; 2]>, to_book: String) {

@@ -1,211 +1,165 @@
-//! The columns of a table that import does not read: what each one is about, and how a row may have looked when it was booked. Pure.
+//! The columns of a table that import does not read: which of them are the sender's own record of a payment, and whether that lets a row be
+//! paid. Pure.
 //!
-//! Invariants: a column that may name a customer is never taken for a status; a restored row has exactly the hash that the journal keeps.
+//! Invariant: the lists of headers never change, because a row's key has all its other columns.
 
-use std::borrow::Cow;
+use std::collections::HashMap;
 
 use tercet_iso20022::table::Payments;
-use tercet_proto::canonical::{Hash, sha256};
 
-/// A header that contains one of these is that of a status, whatever else it contains.
+/// A header that contains one of these is that of a status.
 const STATUS_PARTS: &str = "status paymentstate processingstate 状态 狀態";
+/// Whole headers that tell how far a payment has got. They may stand between one of the prefixes and one of the suffixes.
+const PROGRESS_HEADERS: &str = "result outcome progress paid sent booked done processed settled approved exported imported updated \
+    modified 结果 进度 更新";
+const HEADER_PREFIXES: &str = "is last payment processing 处理 支付 付款";
+const HEADER_SUFFIXES: &str = "at on date time 时间 日期";
 /// A header that contains one of these identifies the payment's customers or its purpose.
 const CUSTOMER_PARTS: &str = "payee payer benefi creditor debtor cdtr dbtr customer client recipient receiver sender name account acct \
     iban address purpose invoice remit memo descr 收款人 付款人 收款方 付款方 户 账号 帐号 姓名 名称 用途 附言 摘要";
-/// A header that contains one of these describes the file or the account as a whole, although it may also have a customer's word.
-const GENERAL_PARTS: &str = "balance filename 余额";
-/// Whole headers that name a status in some files, and a province or an instalment in others.
-const AMBIGUOUS_HEADERS: &str = "state estado stage";
-/// Whole headers of a status, which may stand between one of the prefixes and one of the suffixes.
-const STATUS_HEADERS: &str = "statut result outcome progress paid sent booked done processed settled approved exported imported \
-    updated modified 结果 进度 更新";
-const HEADER_PREFIXES: &str = "is last payment processing 处理 支付 付款";
-const HEADER_SUFFIXES: &str = "at on date time 时间 日期";
-/// Statuses that no other status comes before.
-const FIRST_STATUSES: &str = "new draft created 新建";
-const LATER_STATUSES: &str = "pending open queued ready waiting todo unpaid unsent no false sent submitted approved processing processed \
-    accepted booked imported exported paid settled confirmed completed done ok success failed rejected yes true pdng acsp acwc acsc rjct \
-    pendiente enviado pagado 待处理 未处理 待发送 未发送 待支付 未支付 待付款 否 已发送 已提交 处理中 已处理 已入账 已支付 已付款 已完成 成功 失败 是";
 
-/// Number of rows at the end of a table whose values are tried as earlier statuses. A growing file has its newest rows there.
-const SAMPLED_ROWS: usize = 200;
-const MAX_SAMPLED_VALUES: usize = 16;
-/// Maximum number of cells in a row whose columns are tried in another order.
-const MAX_MOVED_CELLS: usize = 32;
-const MAX_LOST_ZEROS: usize = 12;
-const LETTER_CASES: [fn(&str) -> String; 3] = [str::to_lowercase, str::to_uppercase, capitalized];
-
-/// What a column is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Subject {
-    Customer,
-    /// The sender's record of how far the payment has got. It changes after the payment is sent.
-    Status,
-    /// A status if its other cell is one.
-    PerhapsStatus,
-    Unknown,
-}
+/// The statuses that ask for the payment.
+const PAY: &str = "new open pending queued ready approved released unpaid unsent todo pay sent submitted 新建 待处理 未处理 待发送 未发送 \
+    待支付 未支付 待付款 已批准 已发送 已提交";
+/// These stop a row in any column.
+const STOP: &str =
+    "cancelled canceled void voided deleted revoked rejected draft 已取消 取消 作废 已作废 撤销 已撤销";
 
 fn is_listed(list: &str, word: &str) -> bool {
     list.split(' ').any(|listed| listed.eq_ignore_ascii_case(word))
 }
 
-/// Whether a cell is a usual word for a status, such as `sent`.
-pub(super) fn is_status_word(cell: &str) -> bool {
-    is_listed(FIRST_STATUSES, cell) || is_listed(LATER_STATUSES, cell)
+/// A header in lower case, with nothing but its letters and digits.
+fn plain(header: &str) -> String {
+    header.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), "")
 }
 
-/// Classifies a column by its header. If that says nothing, a cell such as `sent` shows a status.
-pub(super) fn subject(header: &str, cell: &str) -> Subject {
-    let header = header.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), "");
-    let contains_any = |parts: &str| parts.split(' ').any(|part| header.contains(part));
-    let stem = HEADER_PREFIXES.split(' ').find_map(|prefix| header.strip_prefix(prefix)).unwrap_or(&header);
-    let stem = HEADER_SUFFIXES.split(' ').find_map(|suffix| stem.strip_suffix(suffix)).unwrap_or(stem);
-    if contains_any(STATUS_PARTS) {
-        Subject::Status
-    } else if contains_any(CUSTOMER_PARTS) && !contains_any(GENERAL_PARTS) {
-        Subject::Customer
-    } else if is_listed(STATUS_HEADERS, stem) || is_status_word(cell) {
-        Subject::Status
-    } else if is_listed(AMBIGUOUS_HEADERS, &header) {
-        Subject::PerhapsStatus
-    } else {
-        Subject::Unknown
-    }
+/// The header without the words that may stand around that of a status.
+fn stem(plain: &str) -> &str {
+    let stem = HEADER_PREFIXES.split(' ').find_map(|prefix| plain.strip_prefix(prefix)).unwrap_or(plain);
+    HEADER_SUFFIXES.split(' ').find_map(|suffix| stem.strip_suffix(suffix)).unwrap_or(stem)
+}
+
+fn has_status_word(plain: &str) -> bool {
+    plain == "statut" || STATUS_PARTS.split(' ').any(|part| plain.contains(part))
+}
+
+pub(super) fn names_customer(header: &str) -> bool {
+    let plain = plain(header);
+    CUSTOMER_PARTS.split(' ').any(|part| plain.contains(part))
 }
 
 /// The headers and cells of a row's JSON, in their order and still escaped.
-pub(super) fn cells(row: &str) -> Vec<(&str, &str)> {
+pub(super) fn cells(row: &str) -> impl Iterator<Item = (&str, &str)> {
     let mut is_escaped = false;
-    let is_quote = |character| {
+    let is_quote = move |character| {
         let is_quote = character == '"' && !is_escaped;
         is_escaped = character == '\\' && !is_escaped;
         is_quote
     };
-    let texts: Vec<&str> = row.split(is_quote).skip(1).step_by(2).collect();
-    texts.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
+    let mut texts = row.split(is_quote).skip(1).step_by(2);
+    std::iter::from_fn(move || texts.next().zip(texts.next()))
 }
 
-/// Whether a row may differ from its booked form in a harmless way that [`Columns::restore`] does not find.
-pub(super) fn may_hide_harmless_change(row: &str) -> bool {
-    let cells = cells(row);
-    let is_open = |&(header, cell): &(&str, &str)| {
-        (subject(header, cell) != Subject::Customer || is_status_word(cell))
-            && !is_listed(FIRST_STATUSES, cell)
-    };
-    cells.len() > MAX_MOVED_CELLS || cells.iter().any(is_open)
+/// A row's other columns, whatever their order and the case of their headers.
+pub(super) fn canonical(row: &str) -> String {
+    let mut cells = Vec::from_iter(cells(row).map(|(header, cell)| (header.to_lowercase(), cell)));
+    cells.sort_unstable();
+    cells.iter().flat_map(|(header, cell)| [header.as_str(), "\"", cell, "\""]).collect()
 }
 
-fn capitalized(text: &str) -> String {
-    let (first, rest) = text.split_at_checked(1).unwrap_or(("", text));
-    first.to_uppercase() + &rest.to_lowercase()
+/// A row's JSON without what the sender changes once the row is sent. `status` is the header that the user has named.
+pub(super) fn without_progress(row: &str, status: Option<&str>) -> String {
+    keep(row, |header| !is_progress(header, status))
 }
 
-type Row<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
-
-/// The JSON of a row after an edit, if that has the hash. Empty cells are left out, as the table's reader does.
-fn try_edit<'a>(row: &Row<'a>, hash: &Hash, edit: impl FnOnce(&mut Row<'a>)) -> Option<String> {
-    let mut row = row.clone();
-    edit(&mut row);
-    let mut json = String::new();
-    for (header, cell) in row.iter().filter(|(_, cell)| !cell.is_empty()) {
-        let separator = if json.is_empty() { "{" } else { "," };
-        json.extend([separator, "\"", header, "\":\"", cell, "\""]);
-    }
-    json.push('}');
-    (sha256(json.as_bytes()) == *hash).then_some(json)
+fn is_progress(header: &str, status: Option<&str>) -> bool {
+    let header = plain(header);
+    has_status_word(&header)
+        || is_listed(PROGRESS_HEADERS, stem(&header))
+        || status.is_some_and(|it| plain(it) == header)
 }
 
-/// The other columns of one table, in their order: each header, with the values that its last rows have.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Columns(Vec<(String, Vec<String>)>);
+fn keep(row: &str, is_kept: impl Fn(&str) -> bool) -> String {
+    let kept = Vec::from_iter(
+        cells(row)
+            .filter(|(header, _)| is_kept(header))
+            .map(|(header, cell)| format!("\"{header}\":\"{cell}\"")),
+    );
+    if kept.is_empty() { String::new() } else { format!("{{{}}}", kept.join(",")) }
+}
+
+/// The other columns of one table.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Columns {
+    /// The headers whose cells decide whether a row is paid.
+    statuses: Vec<String>,
+    /// By line: the JSON of [`without_progress`], if the table has such a column.
+    details: HashMap<u32, String>,
+}
 
 impl Columns {
-    pub(super) fn from_table(table: &Payments) -> Self {
-        let mut columns = Vec::from_iter(table.other_headers().map(|header| (header.to_owned(), Vec::new())));
-        for (header, cell) in table.others_from_end().take(SAMPLED_ROWS).flat_map(cells) {
-            if let Some((_, values)) = columns.iter_mut().find(|(known, _)| known == header)
-                && values.len() < MAX_SAMPLED_VALUES
-                && !values.iter().any(|known| known == cell)
-            {
-                values.push(cell.to_owned());
-            }
-        }
-        Self(columns)
+    /// None: the table lacks the header that the user has named as its `status`.
+    pub(super) fn of(table: &Payments, status: Option<&str>) -> Option<Self> {
+        let is_status = |header: &&str| {
+            let header = plain(header);
+            // `status date` is no status.
+            let is_time = HEADER_SUFFIXES.split(' ').any(|suffix| header.ends_with(suffix));
+            status.map_or(has_status_word(&header) && !is_time, |named| plain(named) == header)
+        };
+        let statuses = Vec::from_iter(table.other_headers().filter(is_status).map(str::to_owned));
+        let progress = Vec::from_iter(table.other_headers().filter(|header| is_progress(header, status)));
+        let rows = table.iter().take_while(|_| !progress.is_empty());
+        let details =
+            rows.map(|row| (row.line, keep(table.others(row.line), |header| !progress.contains(&header))));
+        (status.is_none() || !statuses.is_empty()).then(|| Self { statuses, details: details.collect() })
     }
 
-    /// Finds the form of a row that has this hash, if its status has changed since, a cell was filled, or it was saved in another way.
-    pub(super) fn restore(&self, json: &str, hash: &Hash) -> Option<String> {
-        let row: Row<'_> =
-            cells(json).into_iter().map(|(header, cell)| (header.into(), cell.into())).collect();
-        self.restore_status(row.clone(), hash).or_else(|| restore_layout(&row, hash))
+    /// What a row says of its payment. `others` are all its other columns.
+    pub(super) fn details<'a>(&'a self, line: u32, others: &'a str) -> &'a str {
+        self.details.get(&line).map_or(others, String::as_str)
     }
 
-    /// Tries earlier values in one status. The columns that may have been filled along with it are tried both as they are and empty.
-    fn restore_status<'a>(&'a self, mut row: Row<'a>, hash: &Hash) -> Option<String> {
-        // A status that was cleared has no cell any more.
-        let mut next = 0;
-        for (header, _) in &self.0 {
-            next = 1 + row.iter().position(|(known, _)| known == header).unwrap_or_else(|| {
-                row.insert(next, (header.into(), "".into()));
-                next
-            });
-        }
-        let subjects = Vec::from_iter(row.iter().map(|(header, cell)| subject(header, cell)));
-        let try_value = |at: usize, value: Cow<'a, str>| {
-            let emptied: [&[Subject]; 3] =
-                [&[], &[Subject::Status], &[Subject::Status, Subject::PerhapsStatus, Subject::Unknown]];
-            emptied.into_iter().find_map(|emptied| {
-                try_edit(&row, hash, |row| {
-                    let others =
-                        row.iter_mut().zip(&subjects).filter(|(_, subject)| emptied.contains(subject));
-                    others.for_each(|((_, cell), _)| *cell = "".into());
-                    row[at].1 = value.clone();
-                })
-            })
+    /// The cell that keeps a row from being paid. `paying` are further words that ask for the payment.
+    pub(super) fn stop<'a>(&self, others: &'a str, paying: &[String]) -> Option<&'a str> {
+        let stops = |(header, cell): &(&str, &str)| {
+            let is_status = self.statuses.iter().any(|status| status == header);
+            (if is_status { !is_listed(PAY, cell) } else { is_listed(STOP, cell) })
+                && !paying.iter().any(|word| word.to_lowercase() == cell.to_lowercase())
         };
-        let earlier_status = |at: usize| {
-            let sampled =
-                self.0.iter().filter(|(header, _)| *header == row[at].0).flat_map(|(_, values)| values);
-            let words =
-                [FIRST_STATUSES, LATER_STATUSES, "0 1 n y"].into_iter().flat_map(|list| list.split(' '));
-            let usual = words.flat_map(|word| LETTER_CASES.map(|case| case(word)));
-            let mut values =
-                ["".into()].into_iter().chain(sampled.map(Cow::from)).chain(usual.map(Cow::from));
-            values.find_map(|value| try_value(at, value))
-        };
-        let may_be_status = |at: &usize| matches!(subjects[*at], Subject::Status | Subject::PerhapsStatus);
-        let was_empty = |at| try_value(at, "".into());
-        (0..row.len())
-            .filter(may_be_status)
-            .find_map(earlier_status)
-            .or_else(|| (0..row.len()).find_map(was_empty))
+        cells(others).find(stops).map(|(_, cell)| cell)
     }
 }
 
-/// Undoes one of the changes that saving a file makes: the headers changed case, a column moved, or a number lost its leading zeros.
-fn restore_layout(row: &Row<'_>, hash: &Hash) -> Option<String> {
-    let places = || 0..row.len().min(MAX_MOVED_CELLS);
-    let recased = |case: fn(&str) -> String| {
-        try_edit(row, hash, |row| row.iter_mut().for_each(|(header, _)| *header = case(header).into()))
-    };
-    let moved = |from, to| {
-        try_edit(row, hash, |row| {
-            let cell = row.remove(from);
-            row.insert(to, cell);
-        })
-    };
-    let padded =
-        |at: usize, zeros| try_edit(row, hash, |row| row[at].1.to_mut().insert_str(0, &"0".repeat(zeros)));
-    let mut numbers = places().filter(|at| as_number(&row[*at].1).is_some());
-    (LETTER_CASES.into_iter().find_map(recased))
-        .or_else(|| places().find_map(|from| places().find_map(|to| moved(from, to))))
-        .or_else(|| numbers.find_map(|at| (1..=MAX_LOST_ZEROS).find_map(|zeros| padded(at, zeros))))
-}
+#[cfg(test)]
+mod tests {
+    use tercet_iso20022::table::{Options, read_whole_payments};
 
-/// A number without the zeros that a spreadsheet drops.
-pub(super) fn as_number(text: &str) -> Option<&str> {
-    let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let text = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text };
-    is_number.then(|| text.trim_start_matches('0'))
+    use super::*;
+
+    #[test]
+    fn a_row_is_paid_only_if_its_status_asks_for_that_and_keeps_no_status() {
+        let payee = r#"{"payee":"Li"}"#;
+        for (headers, row, named, expected) in [
+            ("payee", "Li", None, Some((None, payee))),
+            ("payee,Payment Status,paid_on", "Li,NEW,Monday", None, Some((None, payee))),
+            ("payee,status,status date", "Li,,5.1.", None, Some((None, payee))),
+            ("payee,status", "Li,cancelled", None, Some((Some("cancelled"), payee))),
+            ("状态,payee", "已支付,Li", None, Some((Some("已支付"), payee))),
+            ("payee,status", "Li,s20", None, Some((None, payee))),
+            ("payee,status", "Li,S10", None, Some((Some("S10"), payee))),
+            ("state", "NY", None, Some((None, r#"{"state":"NY"}"#))),
+            ("state", "Cancelled", None, Some((Some("Cancelled"), r#"{"state":"Cancelled"}"#))),
+            ("payee,Step,tax status", "Li,held,exempt", Some("step"), Some((Some("held"), payee))),
+            ("payee,Step,tax status", "Li,new,exempt", Some("step"), Some((None, payee))),
+            ("payee,status", "Li,new", Some("step"), None),
+        ] {
+            let file = format!("id,date,from,to,amount,currency,{headers}\n1,2026-01-05,A,B,1,CNY,{row}\n");
+            let table = read_whole_payments(file.as_bytes(), &Options::default(), &[]).unwrap();
+            let (columns, others) = (Columns::of(&table, named), table.others(2));
+            let found = columns.as_ref().map(|it| (it.stop(others, &["S20".into()]), it.details(2, others)));
+            assert_eq!(found, expected, "{headers}");
+            assert!(expected.is_none_or(|(_, details)| without_progress(others, named) == details));
+        }
+    }
 }

@@ -29,8 +29,9 @@ pub(super) struct InputFile {
     pub(super) bytes: u64,
     /// Whether it lies in a folder under a hidden or temporary name.
     pub(super) is_passed_over: bool,
-    /// The transactions that the operator knows to repeat nothing, by position and digest. No position means all, and an empty digest any.
-    pub(super) confirmed: Vec<(Option<usize>, String)>,
+    /// The transactions that the operator knows to repeat nothing, and those that are to be rejected.
+    pub(super) confirmed: Vec<Selection>,
+    pub(super) rejected: Vec<Selection>,
 }
 
 impl InputFile {
@@ -103,15 +104,23 @@ pub(super) fn list(host: &dyn Host, order: &Order) -> Result<Vec<InputFile>, Fai
                 Notice::PassedOver,
                 &format!("{} is passed over: its name is hidden or temporary", shown(&path)),
             );
-            let file = InputFile { path, bytes: metadata.len(), is_passed_over: true, confirmed: Vec::new() };
+            let file =
+                InputFile { path, bytes: metadata.len(), is_passed_over: true, ..InputFile::default() };
             files.extend(metadata.is_file().then_some(file));
         }
     }
     Ok(files)
 }
 
-/// Notes a value of `--not-repeated` with its file: `FILE`, `FILE#POSITION` or `FILE#POSITION@DIGEST`.
-pub(super) fn confirm(files: &mut [InputFile], name: &str) -> Result<(), Failure> {
+/// Transactions of a file, by position and digest. No position means all, and an empty digest any.
+pub(super) type Selection = (Option<usize>, String);
+
+/// The file and the transactions that the value of a flag names.
+pub(super) fn select<'f>(
+    files: &'f mut [InputFile],
+    flag: &str,
+    name: &str,
+) -> Result<(&'f mut InputFile, Selection), Failure> {
     let index_of = |name: &str| {
         let real = Path::new(name).canonicalize().ok()?;
         files.iter().position(|file| file.path.canonicalize().is_ok_and(|it| it == real))
@@ -121,10 +130,9 @@ pub(super) fn confirm(files: &mut [InputFile], name: &str) -> Result<(), Failure
         let (position, digest) = rest.split_once('@').unwrap_or((rest, ""));
         Some((index_of(file)?, Some(position.parse().ok()?), digest))
     });
-    let unlisted = format!("--not-repeated {}: that is no file of this import", printable(name));
+    let unlisted = format!("{flag} {}: that is no file of this import", printable(name));
     let (at, position, digest) = found.ok_or(Failure::input(unlisted))?;
-    files[at].confirmed.push((position, digest.to_owned()));
-    Ok(())
+    Ok((&mut files[at], (position, digest.to_owned())))
 }
 
 fn is_passed_over(name: &str) -> bool {

@@ -20,7 +20,8 @@ use tercet_proto::text::quote;
 use super::causes::Cause;
 use super::columns::Columns;
 use super::complete;
-use super::files::InputFile;
+use super::files::{InputFile, Selection};
+use super::keys::is_given;
 use super::paid::Division;
 use super::{Order, doubts, route};
 use crate::Notice;
@@ -46,6 +47,8 @@ pub(super) struct Part<'f> {
     oddities: Vec<(Notice, String)>,
     /// The payments of a group return, once they have been looked for.
     pub(super) group: Option<Group>,
+    /// Whether its file has no other part.
+    is_alone: bool,
     /// What its answer from before this import says, once that was needed.
     pub(super) said: OnceLock<Said>,
 }
@@ -103,6 +106,8 @@ pub(super) struct Instruction<'a> {
     pub(super) part: &'a Part<'a>,
     pub(super) transaction: Transaction<'a>,
     pub(super) particulars: Particulars<'a>,
+    /// All other columns of a row. Its transaction lacks those that tell how far it has got.
+    pub(super) others: &'a str,
     /// The first agent that it names on each side, be that the clearing house or not.
     pub(super) addressed: [&'a str; 2],
     /// Why it is not booked, although it has no fault.
@@ -119,22 +124,47 @@ impl<'a> Instruction<'a> {
             part,
             transaction,
             particulars: Particulars::default(),
+            others: "",
             addressed,
             objection: None,
             returned: None,
         }
     }
 
-    /// Whether an account belongs to its receiving bank, or to the bank that it is addressed to.
-    pub(super) fn pays_to(&self, account: &str) -> bool {
-        [self.credited_agent, self.addressed[1]].iter().any(|bank| self.part.rules.banks.owns(bank, account))
+    /// Whether it is a row whose date the operator has given.
+    pub(super) fn is_undated(&self) -> bool {
+        self.part.is_table()
+            && self.part.rules.order.table.values.iter().any(|(name, _)| name.eq_ignore_ascii_case("date"))
+    }
+
+    fn is_selected_by(&self, (position, digest): &Selection) -> bool {
+        position.is_none_or(|at| at == self.position) && (digest.is_empty() || *digest == self.digest())
     }
 
     /// Whether the operator has said that it repeats nothing.
     pub(super) fn is_confirmed(&self) -> bool {
-        self.part.file.confirmed.iter().any(|(position, digest)| {
-            position.is_none_or(|at| at == self.position) && (digest.is_empty() || *digest == self.digest())
-        })
+        self.part.file.confirmed.iter().any(|it| self.is_selected_by(it))
+    }
+
+    /// The same of this very transaction, and not only of a file that has others, too.
+    pub(super) fn is_confirmed_by_name(&self) -> bool {
+        let is_alone = || self.part.is_alone && self.part.len() == 1;
+        self.part.file.confirmed.iter().any(|it| (it.0.is_some() || is_alone()) && self.is_selected_by(it))
+    }
+
+    /// Whether the operator rejects it. One that is confirmed by name is exempt from the rejection of its whole file.
+    pub(super) fn is_rejected(&self) -> bool {
+        self.part
+            .file
+            .rejected
+            .iter()
+            .any(|it| self.is_selected_by(it) && (it.0.is_some() || !self.is_confirmed_by_name()))
+    }
+
+    fn lacks_reference(&self) -> Option<Cause> {
+        let is_payment = self.part.kind != MessageType::Pacs004;
+        (is_payment && ![self.uetr, self.tx_id, self.end_to_end_id].into_iter().any(is_given))
+            .then_some(Cause::NoReference)
     }
 
     /// Tells a transaction from one that comes later under the same file name.
@@ -176,7 +206,10 @@ impl Rules {
     /// The parts of a file. One that is passed over has a part only if it is complete, and asks for something.
     pub(super) fn read<'f>(&self, file: &'f InputFile) -> Vec<Part<'f>> {
         let part = |content| Part::new(file, self.clone(), content);
-        let parts = self.parts(file).unwrap_or_else(|unread| vec![part(unread)]);
+        let mut parts = self.parts(file).unwrap_or_else(|unread| vec![part(unread)]);
+        if let [only] = &mut parts[..] {
+            only.is_alone = true;
+        }
         if !file.is_passed_over {
             return parts;
         }
@@ -237,11 +270,12 @@ impl Rules {
         incomplete: Option<&str>,
     ) -> Result<Vec<Part<'f>>, Content> {
         // Also where the journal does not keep them, the other columns tell one payment from another.
-        let payments =
-            table::read_whole_payments(bytes, &self.order.table, &self.currencies).map_err(|error| {
-                let is_for_operator = matches!(error.flag(), Some("--encoding" | "--time-zone"));
-                Content::Unreadable(error.to_string(), (!is_for_operator).then_some(form))
-            })?;
+        let mut options = self.order.table.clone();
+        options.columns.retain(|(name, _)| !name.eq_ignore_ascii_case(super::STATUS));
+        let payments = table::read_whole_payments(bytes, &options, &self.currencies).map_err(|error| {
+            let is_for_operator = matches!(error.flag(), Some("--encoding" | "--time-zone"));
+            Content::Unreadable(error.to_string(), (!is_for_operator).then_some(form))
+        })?;
         let mut warnings = payments.warnings();
         if self.order.keeps_columns()
             && payments.has_stale_others()
@@ -254,7 +288,10 @@ impl Rules {
             Warning::NoLineEnd(_) => self.is_check.then(|| (Notice::NotCheckable, warning.to_string())),
             _ => doubts::doubt_in(warning).is_none().then(|| (Notice::ReadAsSent, warning.to_string())),
         };
-        let columns = Columns::from_table(&payments);
+        let columns = Columns::of(&payments, self.order.status_column()).ok_or_else(|| {
+            let header = quote(self.order.status_column().unwrap_or_default());
+            Content::Unreadable(format!("--column status: no other column has the header {header}"), None)
+        })?;
         Ok(vec![Part {
             doubts: doubts::of_table(bytes, incomplete, &warnings),
             oddities: warnings.iter().filter_map(oddity).collect(),
@@ -289,13 +326,13 @@ impl<'f> Part<'f> {
             Content::Table(..) => (MessageType::Pacs008, String::new()),
             _ => (MessageType::Pacs002, String::new()),
         };
-        let (doubts, oddities, group, said) = Default::default();
-        Self { file, rules, kind, id, content, doubts, oddities, group, said }
+        let (doubts, oddities, group, is_alone, said) = Default::default();
+        Self { file, rules, kind, id, content, doubts, oddities, group, is_alone, said }
     }
 
-    /// The other columns of a table.
-    pub(super) fn columns(&self) -> Option<&Columns> {
-        if let Content::Table(.., columns) = &self.content { Some(columns) } else { None }
+    /// Only a table has no `MsgId`, unless the message is at fault.
+    pub(super) fn is_table(&self) -> bool {
+        self.id.is_empty() && self.message().is_none()
     }
 
     /// None: it is a table, or is not read.
@@ -418,14 +455,25 @@ impl<'f> Part<'f> {
 
     /// Its transactions. Those of a table have their other columns in place of XML, and their date and amount only as values.
     pub(super) fn transactions(&self) -> Box<dyn Iterator<Item = Instruction<'_>> + '_> {
-        let Content::Table(payments, ..) = &self.content else {
+        let Content::Table(payments, _, columns) = &self.content else {
             return Box::new((0..self.len()).filter_map(|index| self.transaction(index)));
         };
         Box::new(payments.iter().zip(1..).map(|(row, position)| {
-            let objection = self.rules.forbids(row.from).then_some(Cause::OtherSender);
-            let transaction = Transaction { xml: payments.others(row.line), ..transaction_of(row, position) };
-            Instruction { objection, ..Instruction::plain(self, transaction) }
+            let (others, rules) = (payments.others(row.line), &self.rules);
+            let transaction =
+                Transaction { xml: columns.details(row.line, others), ..transaction_of(row, position) };
+            let it = Instruction { others, ..Instruction::plain(self, transaction) };
+            let objection = rules.forbids(row.from).then_some(Cause::OtherSender).or(it.lacks_reference());
+            let objection = objection
+                .or_else(|| columns.stop(others, &rules.order.pay_statuses).map(|_| Cause::NotToPay));
+            Instruction { objection, ..it }
         }))
+    }
+
+    /// The status that keeps one of its rows from being paid.
+    pub(super) fn stop<'a>(&self, it: &Instruction<'a>) -> Option<&'a str> {
+        let Content::Table(.., columns) = &self.content else { return None };
+        columns.stop(it.others, &self.rules.order.pay_statuses)
     }
 
     /// A transaction of a message. A group return is one, until its payments are found.
@@ -450,6 +498,7 @@ impl<'f> Part<'f> {
             Some(Cause::OtherSender)
         } else {
             route::objection(message.header(), &particulars, rules.order.allow_test)
+                .or(it.lacks_reference())
                 .or(it.needs_zone.then_some(Cause::NoZone))
         };
         match &self.group {

@@ -1,20 +1,24 @@
-//! The idempotency keys of imported entries.
+//! The keys of imported transactions. Under its key lies a transaction's final answer: its entry, or its rejection.
 //!
-//! Invariant: these bytes never change, or a file that is imported again would be booked again. Nothing of a file's name, encoding or
-//! layout is in a key.
+//! Invariants: these bytes never change, or a file that is imported again would lose its answers. A key follows from the transaction as it
+//! was received: nothing of a file's name, encoding or layout is in it, nor anything that the journal declares, nor who has sent it.
 
-use tercet_iso20022::message::MessageType;
+use tercet_iso20022::message::{MessageType, minor_units};
+use tercet_iso20022::write::forward::is_cover;
+use tercet_ledger::identity::{Form, Origin, digest};
 pub(super) use tercet_ledger::payment::is_given;
 use tercet_proto::canonical::{BusinessDate, Sha256};
 use tercet_proto::v1;
 
+use super::input::Instruction;
+use super::{columns, route};
 use crate::participants::bank_name;
-use crate::records::IMPORTED;
+use crate::records::{IMPORT_REJECTED, IMPORTED};
 
-/// A payment can be sent so many times, each in a message of its own, as long as it is refused.
-pub(super) const LAST_ATTEMPT: u8 = 9;
+/// A key can be used so many times, with a suffix from the second on. Only a rejection that is lifted leaves the next one.
+pub(super) const LAST_ATTEMPT: usize = 9;
 
-/// A key without its suffix.
+/// A hash of some texts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Key(pub(super) [u8; 16]);
 
@@ -29,119 +33,157 @@ impl Key {
         Self(std::array::from_fn(|at| hash[at]))
     }
 
-    /// The key of a payment that has a UETR.
-    pub(super) fn by_uetr(kind: MessageType, payer: &str, uetr: &str) -> Self {
-        Self::of(&[kind.name(), &bank_name(payer), "uetr", uetr])
-    }
-
-    /// The key of a payment that has a TxId and no UETR.
-    pub(super) fn by_tx_id(kind: MessageType, payer: &str, date: BusinessDate, tx_id: &str) -> Self {
-        Self::of(&[kind.name(), &bank_name(payer), "tx", &date.to_string(), tx_id])
-    }
-
-    /// The key of a return's share of a further POST. `first_key` is that of its first share, with its suffix.
-    pub(super) fn of_share(first_key: &str, post_key: &str) -> Self {
-        Self::of(&[MessageType::Pacs004.name(), post_key, "share", first_key])
-    }
-
-    /// The key as the journal has it, for the attempts from 1 to [`LAST_ATTEMPT`].
-    pub(super) fn text(self, attempt: u8) -> String {
-        let hash = u128::from_be_bytes(self.0);
-        if attempt > 1 {
-            format!("{IMPORTED}{hash:032x}:{attempt}")
-        } else {
-            format!("{IMPORTED}{hash:032x}")
+    /// The hash of all that a transaction asks for, but its date. `details` are the other columns of a row.
+    fn of_transaction(it: &Instruction<'_>, details: &str) -> Self {
+        let (part, chain) = (it.part, it.particulars.chain);
+        let named = [it.original.message_id, it.original.message_type, it.clearing_system_reference];
+        let is_test = part.message().is_some_and(|message| route::is_test(message.header()));
+        let terms = format!("{} {is_test} {}", it.particulars.settlement_method, it.particulars.is_timed);
+        let [from, to] = it.addressed.map(bank_name);
+        let message = [part.kind.name(), &part.id, &terms, &from, &to];
+        if part.message().is_some_and(|message| message.group_return().is_some()) {
+            let payment = it.returned.map_or("", |division| &division.payment_key);
+            return Self::of(&[&message[..], &named, &[payment]].concat());
         }
-    }
-
-    /// The key and attempt of an imported entry.
-    pub(super) fn parse(text: &str) -> Option<(Self, u8)> {
-        let (hash, suffix) = text.strip_prefix(IMPORTED)?.split_at_checked(32)?;
-        let attempt = if suffix.is_empty() { 1 } else { suffix.strip_prefix(':')?.parse().ok()? };
-        Some((Self(u128::from_str_radix(hash, 16).ok()?.to_be_bytes()), attempt))
-    }
-}
-
-/// A short hash of something that entries under different keys have in common. Others may have it by chance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Mark(pub(super) [u8; Self::BYTES]);
-
-impl Mark {
-    pub(super) const BYTES: usize = 5;
-
-    pub(super) fn of(fields: &[&str]) -> Self {
-        let [a, b, c, d, e, ..] = Key::of(fields).0;
-        Self([a, b, c, d, e])
-    }
-
-    /// The marks of a payment by its TxId and by its UETR. `bank` is the family of its debited account.
-    pub(super) fn of_payment(
-        bank: &str,
-        date: Option<BusinessDate>,
-        ids: &v1::References,
-    ) -> [Option<Self>; 2] {
-        [
-            date.filter(|_| is_given(&ids.transaction_id))
-                .map(|date| Self::of(&["tx", bank, &date.to_string(), &ids.transaction_id])),
-            is_given(&ids.uetr).then(|| Self::of(&["uetr", bank, &ids.uetr])),
-        ]
+        // A row has no text of its amount, and an amount in an unknown currency has no value.
+        let amount = minor_units(it.amount_text, 4).ok().or(it.amount.map(|amount| amount.minor_units));
+        let currency = it.amount.map_or(it.currency.to_owned(), |amount| amount.currency.code_text());
+        let is_named = match part.kind {
+            MessageType::Pacs004 => is_given(it.return_id),
+            _ => is_given(it.tx_id) || is_given(it.uetr),
+        };
+        let (position, paid_on) =
+            (if is_named { 0 } else { it.position }, it.original.date.map_or(0, BusinessDate::number));
+        let mut rest = format!("{} {currency} {position} {paid_on}", amount.unwrap_or(0));
+        let agents =
+            [chain.debtor, chain.debtor_agent].into_iter().chain(chain.previous).chain(chain.intermediaries);
+        for agent in agents.chain([chain.creditor_agent, chain.creditor]) {
+            rest.extend(["\0", &bank_name(agent.unwrap_or_default())]);
+        }
+        let details = if part.is_table() { columns::canonical(details) } else { String::new() };
+        let ids = [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id, &rest, &details];
+        Self::of(&[&message[..], &named, &ids].concat())
     }
 }
 
-pub(super) fn has_only_position(tx_id: &str, uetr: &str) -> bool {
-    !is_given(tx_id) && uetr.is_empty()
+impl std::fmt::Display for Key {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+/// The key of a transaction, without its suffix.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stem {
+    pub(super) origin: Origin,
+    pub(super) hash: Key,
+}
+
+impl Stem {
+    pub(super) fn of(it: &Instruction<'_>) -> Self {
+        Self::with_details(it, it.xml)
+    }
+
+    /// The same if a row's other columns were these.
+    pub(super) fn with_details(it: &Instruction<'_>, details: &str) -> Self {
+        let form = match it.part.kind {
+            _ if it.part.is_table() => Form::Row,
+            MessageType::Pacs004 => Form::Return,
+            MessageType::Pacs009 if is_cover(it.xml) => Form::Cover,
+            MessageType::Pacs009 => Form::Transfer,
+            _ => Form::Customer,
+        };
+        let origin = Origin { form, date: it.written_date, sender: digest(&bank_name(it.addressed[0])) };
+        Self { origin, hash: Key::of_transaction(it, details) }
+    }
+
+    /// That of a row whose file has no date, when it comes for the first time.
+    pub(super) const fn undated(self) -> Self {
+        Self { origin: Origin { date: None, ..self.origin }, ..self }
+    }
+
+    /// The key of the NOTE which says that it was rejected for a sender. Without one: for some sender.
+    pub(super) fn refused_for(self, sender: Option<&str>) -> String {
+        let (sender, date) = (sender.map_or(0, |it| digest(&bank_name(it))), self.origin.date);
+        // The hash loses as many digits as the date takes.
+        format!(
+            "{IMPORT_REJECTED}.{sender:08x}.{}.{:.28}",
+            date.map_or(0, BusinessDate::number),
+            self.hash.to_string()
+        )
+    }
+}
+
+impl std::fmt::Display for Stem {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{}{}", self.origin, self.hash)
+    }
+}
+
+/// The key as the journal has it, for the attempts from 1 to [`LAST_ATTEMPT`].
+pub(super) fn attempt_key(stem: impl std::fmt::Display, attempt: usize) -> String {
+    if attempt > 1 { format!("{stem}:{attempt}") } else { stem.to_string() }
+}
+
+/// The key of a return's share of a further POST. `first_key` is that of its first share, with its suffix.
+pub(super) fn share_key(first_key: &str, post_key: &str) -> String {
+    let hash = Key::of(&[MessageType::Pacs004.name(), post_key, "share", first_key]);
+    Origin::of(first_key).map_or_else(|| hash.old_stem(), |origin| Stem { origin, hash }.to_string())
 }
 
 /// Whether an import has made an entry.
 pub(crate) fn is_imported(entry: &v1::Entry) -> bool {
-    Key::parse(&entry.key).is_some()
+    entry.key.starts_with(IMPORTED) && (Origin::of(&entry.key).is_some() || Key::parse(&entry.key).is_some())
 }
 
 #[cfg(test)]
 mod tests {
     use tercet_iso20022::message::Transaction;
+    use tercet_proto::limits::MAX_KEY_BYTES;
 
     use super::super::input::{example, example_instruction};
     use super::*;
 
-    fn key(message_id: &str, payment: &Transaction<'_>) -> Key {
-        let it = example_instruction(MessageType::Pacs008, message_id, payment.clone());
-        Key::of_payment(&it, it.debited_agent, it.date.unwrap())
+    fn stem(message_id: &str, payment: Transaction<'_>) -> Stem {
+        Stem::of(&example_instruction(MessageType::Pacs008, message_id, payment))
     }
 
-    /// The values are those of another implementation of SHA-256.
+    /// The values are those of another implementation of SHA-256 and CRC-32.
     #[test]
     fn keys_never_change() {
-        let returned = |return_id| {
-            Key::of_return(
-                "iso:0",
-                &example_instruction(MessageType::Pacs004, "M", Transaction { return_id, ..example() }),
-            )
-        };
+        let (message, row) =
+            (stem("M", example()), stem("", Transaction { xml: r#"{"Payee":"Li"}"#, ..example() }));
+        assert_eq!(attempt_key(message, 1), "iso:8.20260105.641d19f7.dd90068c26ca7b72b7ad747ca331c18a");
+        assert_eq!(attempt_key(row.undated(), 9), "iso:r.0.641d19f7.86ec2feb40f8228f09c3b062e753af40:9");
         assert_eq!(
-            key("M", &Transaction { uetr: "u", ..example() }).text(1),
-            "iso:330a7fc5fd11aa7847ec241f36b19bf7"
+            message.refused_for(Some("AAAACNBJXXX")),
+            "import-rejected.641d19f7.20260105.dd90068c26ca7b72b7ad747ca331"
         );
-        assert_eq!(key("M", &example()).text(2), "iso:42c8629134b3aca0ca4af519ec29a48a:2");
-        assert_eq!(
-            key("M", &Transaction { tx_id: "", ..example() }).text(1),
-            "iso:ee4fd0ba344cb867947b6c7066016ac0"
+        assert!(
+            [attempt_key(message, 9), message.refused_for(None)].iter().all(|key| key.len() <= MAX_KEY_BYTES)
         );
-        assert_eq!(returned("R").text(1), "iso:90a49701e2efd6619893a664f7c94ce5");
-        assert_eq!(returned("").text(9), "iso:8b5f934aae50a981eca418bbf97854cb:9");
     }
 
     #[test]
-    fn only_the_strongest_reference_counts() {
-        let tomorrow = BusinessDate::parse("2026-01-06");
-        let with_uetr = Transaction { uetr: "u", ..example() };
+    fn a_key_has_what_is_asked_for_and_not_how_it_is_written() {
+        let row = |xml| stem("", Transaction { xml, ..example() });
         assert_eq!(
-            key("M", &with_uetr),
-            key("N", &Transaction { tx_id: "T2", date: tomorrow, ..with_uetr.clone() })
+            stem("M", example()),
+            stem("M", Transaction { debited_agent: "AAAACNBJXXX", position: 2, ..example() })
         );
-        assert_eq!(key("M", &example()), key("", &Transaction { debited_agent: "AAAACNBJXXX", ..example() }));
-        assert_ne!(key("M", &example()), key("M", &Transaction { date: tomorrow, ..example() }));
-        let unnamed = |position| Transaction { tx_id: "NOTPROVIDED", position, ..example() };
-        assert_ne!(key("M", &unnamed(1)), key("M", &unnamed(2)));
+        assert_eq!(row(r#"{"a":"1","B":"2"}"#), row(r#"{"b":"2","A":"1"}"#));
+        assert_ne!(row(r#"{"a":"1","b":"2"}"#), row(r#"{"a":"2","b":"1"}"#));
+        let unnamed = |position| Transaction { tx_id: "", end_to_end_id: "E", position, ..example() };
+        let all = [
+            stem("M", example()),
+            stem("N", example()),
+            stem("M", Transaction { written_date: BusinessDate::parse("2026-02-05"), ..example() }),
+            stem("M", Transaction { credited_agent: "CCCCCNGZ", ..example() }),
+            stem("M", Transaction { amount_text: "2", ..example() }),
+            stem("M", Transaction { uetr: "u", ..example() }),
+            stem("M", unnamed(1)),
+            stem("M", unnamed(2)),
+        ];
+        assert_eq!(std::collections::HashSet::from(all.map(|it| it.to_string())).len(), all.len());
     }
 }

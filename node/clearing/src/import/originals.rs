@@ -5,7 +5,8 @@
 use bytes::Bytes;
 use tercet_iso20022::message::{Message, MessageType, Transaction, minor_units};
 use tercet_iso20022::read::read_xml;
-use tercet_iso20022::write::forward::may_have_carried;
+use tercet_iso20022::write::forward::{MADE_TX_ID, may_have_carried};
+use tercet_ledger::identity::Origin;
 use tercet_ledger::payment::{Party, Purpose, agrees, is_given, strongest_reference};
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::v1;
@@ -19,15 +20,19 @@ use super::paid::Paid;
 use super::payload::{Kept, asked_date, transaction_xml};
 use crate::participants::{Banks, bank_name};
 
+/// The seqs by which a return names its payment. Answers and deliveries give the seq as `ClrSysRef`, and a delivery makes a missing TxId of it.
+pub(super) fn stated_seqs(back: &Transaction<'_>) -> impl Iterator<Item = u64> + use<> {
+    let seq = |text: &str| text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()));
+    [seq(back.clearing_system_reference), back.tx_id.strip_prefix(MADE_TX_ID).and_then(seq)]
+        .into_iter()
+        .flatten()
+}
+
 impl Paid {
     /// None: it is no booked payment.
     pub(super) fn of(stored: v1::StoredEntry) -> Option<Self> {
-        stored.refused.is_none().then(|| Self::recorded(stored))?
-    }
-
-    /// Also one that is refused.
-    pub(super) fn recorded(stored: v1::StoredEntry) -> Option<Self> {
-        let entry = stored.entry.filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post))?;
+        let is_payment = |entry: &v1::Entry| matches!(entry.kind(), Kind::Payment | Kind::Post);
+        let entry = stored.entry.filter(|entry| is_payment(entry) && stored.refused.is_none())?;
         let posting = |side| entry.postings.iter().find(|it| it.side() == side && entry.postings.len() == 2);
         let (debit, credit) = (posting(Side::Debit)?, posting(Side::Credit)?);
         Some(Self {
@@ -97,25 +102,26 @@ impl Paid {
             || self.held.iter().any(|held| [held.reserved, held.posted].contains(&amount.into()))
     }
 
-    /// A UETR is unique. Other references are used again, so the dates and all of them have to agree.
+    /// A seq and a UETR are unique. Other references are used again, so the dates and all of them have to agree.
     pub(super) fn is_named_by(&self, back: &Transaction<'_>) -> bool {
         let references = &self.references;
-        agrees(&references.uetr, back.uetr).unwrap_or_else(|| {
-            let ids = [
-                agrees(&references.transaction_id, back.tx_id),
-                agrees(&references.end_to_end_id, back.end_to_end_id),
-            ];
-            let is_of_date = back.original.date.is_none_or(|date| self.has_date(date));
-            ids.contains(&Some(true))
-                && !ids.contains(&Some(false))
-                && is_of_date
-                && self.dates[0] <= back.date
-        })
+        stated_seqs(back).any(|seq| seq == self.seq)
+            || agrees(&references.uetr, back.uetr).unwrap_or_else(|| {
+                let ids = [
+                    agrees(&references.transaction_id, back.tx_id),
+                    agrees(&references.end_to_end_id, back.end_to_end_id),
+                ];
+                let is_of_date = back.original.date.is_none_or(|date| self.has_date(date));
+                ids.contains(&Some(true))
+                    && !ids.contains(&Some(false))
+                    && is_of_date
+                    && self.dates[0] <= back.date
+            })
     }
 
-    /// Its message type, if a file that named its paying bank so has made its key.
-    pub(super) fn kind_by_key(&self, bank: &str) -> Option<MessageType> {
-        let ((key, _), ids, date) = (Key::parse(&self.key)?, &self.references, self.dates[0]?);
+    /// Its message type, if an earlier release has made its key from a file that named its paying bank so.
+    fn kind_by_key(&self, bank: &str) -> Option<MessageType> {
+        let (key, ids, date) = (Key::parse(&self.key)?, &self.references, self.dates[0]?);
         [MessageType::Pacs008, MessageType::Pacs009].into_iter().find(|kind| match ids.uetr.as_str() {
             "" => key == Key::by_tx_id(*kind, bank, date, &ids.transaction_id),
             uetr => key == Key::by_uetr(*kind, bank, uetr),
@@ -125,7 +131,10 @@ impl Paid {
     /// Its message type, which no field has: by its key, or else by its `Dbtr` and `Cdtr`, which are banks only in a pacs.009.
     pub(super) fn message_type(&self, banks: &Banks) -> Option<MessageType> {
         let by_key = || banks.names(&self.debited).find_map(|bank| self.kind_by_key(bank));
-        self.kind.or_else(by_key).or_else(|| match Kept::of(&self.xml) {
+        let stated = Origin::of(&self.key).and_then(|origin| origin.form.message());
+        let stated =
+            stated.map(|number| if number == 9 { MessageType::Pacs009 } else { MessageType::Pacs008 });
+        stated.or_else(by_key).or_else(|| match Kept::of(&self.xml) {
             Kept::Nothing | Kept::Columns(_) => Key::parse(&self.key).map(|_| MessageType::Pacs008),
             Kept::Withheld { kind, .. } => kind,
             Kept::Element(_) => {
@@ -155,12 +164,22 @@ impl Paid {
             .get(..8)
             .filter(|name| name.starts_with("pacs.") && !ids.message_id.is_empty());
         let is_other_type = |name| self.message_type(banks).is_some_and(|kind| kind.name() != name);
-        // The answer to a payment gives its seq as ClrSysRef.
+        // A number is the payment's seq, unless its sender has given it that very reference.
+        let is_own = |stated: &str, own: &str| agrees(stated, own) == Some(true);
+        let mut seqs = stated_seqs(&Transaction {
+            clearing_system_reference: Some(back.clearing_system_reference)
+                .filter(|it| !is_own(it, &ids.clearing_system_reference))
+                .unwrap_or(""),
+            tx_id: Some(back.tx_id).filter(|it| !is_own(it, &ids.transaction_id)).unwrap_or(""),
+            ..Transaction::default()
+        });
+        let is_seq = back.clearing_system_reference.parse() == Ok(self.seq);
         let has_other_reference = differs(&ids.instruction_id, back.instruction_id)
             || differs(&ids.end_to_end_id, back.end_to_end_id)
             || differs(&ids.transaction_id, back.tx_id)
-            || differs(&ids.clearing_system_reference, back.clearing_system_reference)
-                && back.clearing_system_reference != self.seq.to_string();
+            || differs(&ids.uetr, back.uetr)
+            || differs(&ids.clearing_system_reference, back.clearing_system_reference) && !is_seq
+            || seqs.any(|seq| seq != self.seq);
         let is_amount = |(amount, code): &(&str, &str)| {
             let currency = currencies.iter().find(|it| it.code == self.currency.as_bytes());
             !differs(&self.currency, code)
@@ -190,7 +209,7 @@ impl Paid {
             return false;
         }
         [&self.debited, &self.credited].into_iter().zip(named).enumerate().any(|(side, (account, bank))| {
-            if !is_given(bank) || banks.owns(bank, account) {
+            if !is_given(bank) || banks.may_have_used(bank, account) {
                 return false;
             }
             let message = self.message();
@@ -218,7 +237,7 @@ mod tests {
         let [uetr, transaction_id, end_to_end_id, instruction_id, message_id] =
             ["u", "T1", "E1", "I1", "M1"].map(String::from);
         Paid {
-            key: Key::by_uetr(MessageType::Pacs008, "1001", "u").text(1),
+            key: Key::by_uetr(MessageType::Pacs008, "1001", "u").old_stem(),
             debited: "a-1".into(),
             credited: "BBBBCNSH".into(),
             minor_units: 10_000,
@@ -281,6 +300,8 @@ mod tests {
             ("OrgnlTxId", "T2", Some(Cause::WrongReference)),
             ("OrgnlClrSysRef", "C1", None),
             ("OrgnlClrSysRef", "0", None),
+            ("OrgnlClrSysRef", "8", Some(Cause::WrongReference)),
+            ("OrgnlUETR", "7e2ce700-0000-4000-8000-000000000001", Some(Cause::WrongReference)),
             ("OrgnlClrSysRef", "C2", Some(Cause::WrongReference)),
             ("OrgnlIntrBkSttlmAmt Ccy='CNY'", "100.000", None),
             ("OrgnlIntrBkSttlmAmt Ccy='USD'", "100", Some(Cause::WrongAmount)),
@@ -316,7 +337,7 @@ mod tests {
         ] {
             let by_tx_id = Key::by_tx_id(kind, payer, paid().dates[0].unwrap(), "T1");
             for (uetr, key) in [("u", Key::by_uetr(kind, payer, "u")), ("", by_tx_id)] {
-                let mut paid = Paid { key: key.text(2), xml: xml.into(), ..paid() };
+                let mut paid = Paid { key: format!("{}:2", key.old_stem()), xml: xml.into(), ..paid() };
                 paid.references.uetr = uetr.into();
                 assert_eq!(paid.message_type(&example_banks()), Some(kind), "{paid:?}");
             }

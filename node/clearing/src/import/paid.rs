@@ -1,12 +1,10 @@
 //! A booked payment as its returns see it, and how a return is divided among its entries. `originals` and `held` find both.
 
 use bytes::Bytes;
-use tercet_iso20022::message::MessageType;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::v1;
 
 use super::causes::Cause;
-use super::keys::Key;
 
 /// A payment from one account to another.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,8 +19,6 @@ pub(super) struct Paid {
     pub(super) references: v1::References,
     /// The date that it has asked for, and the one in which it lies.
     pub(super) dates: [Option<BusinessDate>; 2],
-    /// Its message type, if its key has shown it.
-    pub(super) kind: Option<MessageType>,
     /// What the journal has kept of its element. Empty, too, if no import has made it.
     pub(super) xml: Bytes,
     /// Whether its entry has several payers and payees, so that another bank may have paid this one.
@@ -37,7 +33,6 @@ pub(super) struct Paid {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Held {
     pub(super) key: String,
-    pub(super) instruction_id: String,
     pub(super) date: Option<BusinessDate>,
     /// What it has reserved for the credited account, and what all its POSTs have paid to that.
     pub(super) reserved: i128,
@@ -53,14 +48,14 @@ pub(super) struct Division {
     pub(super) shares: Shares,
     /// Whether the shares were chosen among several POSTs that had enough left. A concurrent return can outdate that choice.
     pub(super) has_chosen_posts: bool,
-    /// None: the payment is one entry, whose key gives that of the return.
-    pub(super) key: Option<Key>,
-    /// The seqs of the earlier returns that it was compared with.
+    /// Whether the payment has several POSTs.
+    pub(super) is_of_parts: bool,
+    /// The key of the payment's first entry.
+    pub(super) payment_key: String,
+    /// The keys of all its entries.
+    pub(super) part_keys: Vec<String>,
+    /// The seqs of the earlier returns that it does not repeat as a whole, although a share may look like one of theirs.
     pub(super) compared: Vec<u64>,
-    pub(super) duplicate: Option<Cause>,
-    /// The seq of a program's return that may be the same one.
-    pub(super) similar: Option<u64>,
-    /// For a return without RtrId of a held payment: the first POST. A concurrent import may book an equal return on other POSTs, so the
-    /// payment is read again once this return has its claim.
-    pub(super) unnamed: Option<Paid>,
+    /// Why it is not booked, if it repeats one.
+    pub(super) repetition: Option<Cause>,
 }

@@ -1,6 +1,6 @@
 //! What an entry's payload keeps of its transaction. Pure.
 //!
-//! Invariants: these forms never change; no key and no answer depends on them; what is withheld still names its message type, by which a
+//! Invariants: these forms never change; no key depends on them; what is withheld still names its message type, by which a
 //! payment is told from its cover.
 
 use tercet_iso20022::message::MessageType;
@@ -13,15 +13,6 @@ use crate::text::hex;
 
 /// An entry that cannot have its transaction's date names it before its payload, between these.
 const ASKED_DATE: [&str; 2] = ["<!-- IntrBkSttlmDt ", " -->"];
-
-/// By default, a row's other columns leave only their hash, between these. Delivery does not ask for them.
-const ROW_DIGEST: [&str; 2] = ["<!-- columns not kept, SHA-256 ", " -->"];
-
-/// That hash.
-pub(super) fn digest_of_row(entry: &v1::Entry) -> Option<Hash> {
-    let text = str::from_utf8(transaction_xml(entry)).ok()?;
-    tercet_base::hex::decode(text.strip_prefix(ROW_DIGEST[0])?.strip_suffix(ROW_DIGEST[1])?)?.try_into().ok()
-}
 
 /// The date that an entry's transaction has asked for.
 pub(super) fn asked_date(entry: &v1::Entry) -> Option<BusinessDate> {
@@ -38,10 +29,7 @@ pub(super) fn transaction_xml(entry: &v1::Entry) -> &[u8] {
 
 /// The payload of a transaction's entry, with the date that it has asked for if it is rolled.
 pub(super) fn of_transaction(it: &Instruction<'_>, rolled_from: Option<BusinessDate>) -> Vec<u8> {
-    let asked = it.part.rules.order.payload;
-    let digest = || ROW_DIGEST.join(&hex(&sha256(it.xml.as_bytes())));
-    let withheld = stand_in(it.part.kind, asked, it.xml)
-        .or_else(|| (it.part.id.is_empty() && asked.is_none() && !it.xml.is_empty()).then(digest));
+    let withheld = stand_in(it.part.kind, it.part.rules.order.payload, it.xml);
     let kept = withheld.map_or_else(|| it.payload().into_owned(), String::into_bytes);
     let Some(noted) = rolled_from.map(|date| ASKED_DATE.join(&date.to_string()).into_bytes()) else {
         return kept;
@@ -63,7 +51,7 @@ pub enum Payload {
 /// What a payload is, after the date that it may name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kept<'a> {
-    /// Of a row whose other columns are not kept, or of a group return.
+    /// Of a group return, or of a row without other columns. Releases up to 0.5.0 kept none of those by default.
     Nothing,
     Element(&'a str),
     /// The other columns of a row, as JSON.
@@ -97,7 +85,7 @@ impl<'a> Kept<'a> {
             Hash::try_from(payload).ok().filter(|_| !(text.starts_with('<') && text.ends_with('>')))
         {
             Self::Withheld { kind: None, hash: Some(hash) }
-        } else if text.is_empty() || text.starts_with(ROW_DIGEST[0]) {
+        } else if text.is_empty() {
             Self::Nothing
         } else {
             Self::Element(text)

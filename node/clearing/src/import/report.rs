@@ -16,7 +16,6 @@ use super::causes::Cause;
 use super::input::{Content, Instruction, Part};
 use super::missing::Needs;
 use super::names::is_placeholder;
-use super::repetitions::Likeness;
 use super::slots::{Outcome, Remark};
 use crate::Notice;
 use crate::failure::{Failure, FailureKind};
@@ -26,7 +25,7 @@ use crate::text::{counted, printable};
 pub(super) const FAULTS_SHOWN: u64 = 20;
 
 const UNCOMPARED: &str = "it is taken for the booked payment with its references, banks and amount, and is not booked again; their customers \
-    cannot be compared, because their columns differ or the journal has kept too little; later payments of this file may be in the same case";
+    cannot be compared, because the journal has kept too little; later payments of this file may be in the same case";
 
 /// What a line of JSON says of a transaction as its file has it. All values are texts, and empty if the file has none.
 #[derive(Debug, Default, Serialize)]
@@ -253,14 +252,14 @@ impl<'a> Report<'a> {
 
     /// Tells what has become of a transaction.
     pub(super) fn transaction(&mut self, it: &Instruction<'_>, outcome: &Outcome) -> Result<(), Failure> {
-        let (verdict, tally, part) = (outcome.verdict, &mut self.tally, it.part);
+        let (verdict, tally, part) = (&outcome.verdict, &mut self.tally, it.part);
         *match verdict.status() {
             Status::Rejected => &mut tally.rejected,
             Status::Pending => &mut tally.pending,
             _ if outcome.is_known => &mut tally.known,
             _ => &mut tally.booked,
         } += 1;
-        tally.malformed += u64::from(verdict.cause == Some(Cause::Fault));
+        tally.malformed += u64::from(verdict.cause == Some(Cause::NoReference) || it.fault.is_some());
         tally.misbooked +=
             u64::from(matches!(outcome.remark, Some(Remark::Announcement | Remark::OtherBanks)));
         if let Some(
@@ -315,13 +314,12 @@ impl<'a> Report<'a> {
     /// What is odd about a transaction that is booked.
     fn remarks(&mut self, it: &Instruction<'_>, outcome: &Outcome) -> Vec<(Notice, String)> {
         let (key, banks) = (&outcome.key, &it.part.rules.banks);
-        let remark = outcome.remark.and_then(|remark| Some(match remark {
+        let remark = outcome.remark.map(|remark| match remark {
             Remark::Reversed(seq) => (Notice::KnownPayment, format!("{key} was booked, but is reversed by seq {seq}; paying it again takes new references")),
             Remark::Uncompared => (Notice::KnownPayment, UNCOMPARED.to_owned()),
             Remark::Announcement => (Notice::BookedWrongly, format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it")),
             Remark::OtherBanks => (Notice::BookedWrongly, format!("{key} is booked between other banks than {} and {}; `tercet reverse --key {key}` undoes it", printable(it.debited_agent), printable(it.credited_agent))),
-            Remark::Like(_) => return None,
-        }));
+        });
         let mut remarks = Vec::from_iter(remark);
         for bank in [it.debited_agent, it.credited_agent] {
             if outcome.verdict.cause.is_none()
@@ -401,29 +399,45 @@ fn advice(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
         Cause::NotTaken(Reason::PermissionDenied) => {
             "it posts to a reserved account, so a clearing operator has to import it"
         }
-        Cause::Test => "--allow-test books it",
-        Cause::ChangedRow => {
+        Cause::Test => {
+            "a test message is booked only if --allow-test is given when it comes for the first time"
+        }
+        Cause::NotToPay => {
+            let status = printable(it.part.stop(it).unwrap_or_default()).replace('\'', r"'\''");
+            &format!("if {status} means that it is to be paid, give --pay-status '{status}'")
+        }
+        Cause::ChangedMessage => {
             "if its customers are the same, --assume-same-customers gives it its first answer"
         }
-        _ if outcome.is_known => "that was its first answer, and is final: send it under a new MsgId or id",
+        Cause::Refused(_) if outcome.is_known => {
+            "that was its first answer, and is final: send it under a new MsgId or id"
+        }
         _ => return advice_on_doubt(it, outcome),
     };
     Some(advice.to_owned())
 }
 
 fn advice_on_doubt(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
-    let doubt = outcome.verdict.cause?.doubt()?;
+    let cause = outcome.verdict.cause?;
     let named = format!("{}#{}@{}", it.part.file.shown(), it.position, it.digest()).replace('\'', r"'\''");
-    let likeness = match outcome.remark {
-        Some(Remark::Like(Likeness::Similar(seq))) => {
-            format!("seq {seq} of a program may be the same transaction: ")
+    Some(match cause {
+        Cause::MayRepeat(seq) | Cause::ChangedRow(seq) => format!(
+            "it may repeat seq {seq}: {}. If so, --not-repeated '{named}' books it; if not, --reject '{named}' rejects it",
+            cause.doubt()?
+        ),
+        // The rules run again, so this never books what they refuse.
+        Cause::RejectedBefore("AM05") | Cause::Duplicate(_) if !it.uetr.is_empty() && !it.is_confirmed() => {
+            format!(
+                "if that entry is this payment's cover, or a hold that has ended, --not-repeated '{named}' books it"
+            )
         }
-        Some(Remark::Like(Likeness::Repeats(seq, shared))) => {
-            format!("it may repeat seq {seq}, which has {}: ", shared.words())
+        Cause::OtherSender if outcome.is_known => {
+            format!(
+                "that was its first answer. If its sender may pay it now, and it is not paid yet, --not-repeated '{named}' books it"
+            )
         }
-        _ => String::new(),
-    };
-    Some(format!("{likeness}{doubt}. If it is not paid yet, --not-repeated '{named}' books it"))
+        _ => format!("{}. If it is not paid yet, --not-repeated '{named}' books it", cause.doubt()?),
+    })
 }
 
 fn advice_on_unknown(part: &Part<'_>, bank: &str) -> String {

@@ -1,7 +1,7 @@
-//! Finds the booked payment of a return: by its key, or else by a search for its references.
+//! Finds the booked payment of a return by the strongest name that it states: the seq, else the UETR, else the TxId or EndToEndId.
 //!
-//! Invariants: a return is booked only against a payment between its banks; of several such payments none is guessed, and the one for which the
-//! return has an entry already comes first.
+//! Invariants: all else that the return states agrees with that payment, and it is between the return's banks; of several such payments none
+//! is guessed, and one that is named without its date is looked for on every date.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -13,157 +13,193 @@ use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::books::{Books, concurrently};
+use super::books::{Books, Dates, concurrently};
 use super::causes::Cause;
 use super::held::{self, Payment};
 use super::input::Instruction;
 use super::keys::{Key, is_given};
+use super::legacy;
+use super::originals::stated_seqs;
 use super::paid::{Division, Paid};
 use crate::holds::{booked_as, linked_key, linking_to};
 use crate::participants::Banks;
 
+/// No journal has an earlier business date.
+const FIRST_DATE: &str = "1970-01-01";
+
 /// The most returns of one call of [`find`]. Each is searched by two references at most.
 pub(super) const MAX_RETURNS: usize = MAX_FIND_REFERENCES / 2;
 
-/// What a search has found, by reference.
+/// What a return is for.
+pub(super) enum Found {
+    Payment(Division),
+    /// The entry that an earlier release has made of it.
+    Answer(v1::StoredEntry),
+    Nothing(Cause),
+}
+
+/// The payments that the journal has shown.
 #[derive(Default)]
 struct Searched {
+    /// By each of their references, and by their seq in digits.
     legs: HashMap<String, Vec<Paid>>,
-    /// The references of payments that no file can return.
+    /// The same names of the payments that no file can return.
     without_legs: BTreeSet<String>,
+    /// Whether the oldest dates could not be searched.
+    lacks_dates: bool,
+}
+
+/// The names under which [`Searched`] has the payments that a return may mean.
+fn names(back: &Transaction<'_>) -> impl Iterator<Item = String> {
+    stated_seqs(back).map(|seq| seq.to_string()).chain(searched_references(back).map(str::to_owned))
 }
 
 impl Searched {
-    /// All POSTs of the payment that this one belongs to, by seq.
-    fn parts_of(&self, paid: &Paid) -> Option<Vec<Paid>> {
-        let legs = self.legs.get(strongest_reference(&paid.references)).filter(|_| paid.held.is_some())?;
-        let mut parts = Vec::from_iter(legs.iter().filter(|it| it.is_part_of_same(paid)).cloned());
-        parts.dedup_by_key(|it| it.seq);
-        Some(parts)
-    }
-}
-
-fn leg_of(paid: &Paid) -> [&str; 4] {
-    [&paid.key, &paid.debited, &paid.credited, &paid.currency]
-}
-
-/// The payment of each return. It disagrees with the return only if that has an entry for it already.
-///
-/// The result ends before a second return of a payment with several POSTs, whose shares depend on the outcome of the first.
-pub(super) async fn find(
-    books: &Books<'_>,
-    returns: &[&Instruction<'_>],
-) -> Result<Vec<Result<Division, Cause>>, ClientError> {
-    let keyed = concurrently(returns.iter().map(|back| by_key(books, back)).collect()).await?;
-    let is_found = |back: &Instruction<'_>, keyed: &[Paid]| {
-        fitting(back, keyed.iter().filter(|paid| paid.disagreement(back).is_none()), &books.banks).is_ok()
-    };
-    let lost = returns.iter().zip(&keyed).filter(|(back, keyed)| !is_found(back, keyed));
-    let searched = search(books, &Vec::from_iter(lost.map(|(back, _)| &back.transaction))).await?;
-
-    let mut payments = Vec::with_capacity(returns.len());
-    let mut divided = BTreeSet::new();
-    for (back, keyed) in returns.iter().zip(&keyed) {
-        let mut candidates: BTreeMap<_, &Paid> = keyed.iter().map(|paid| (leg_of(paid), paid)).collect();
-        if !is_found(back, keyed) {
-            for paid in searched_references(back).filter_map(|id| searched.legs.get(id)).flatten() {
-                candidates.entry(leg_of(paid)).or_insert(paid);
+    async fn of(books: &Books<'_>, entries: Vec<v1::StoredEntry>) -> Result<Self, ClientError> {
+        let mut searched = Self::default();
+        for (seq, ids, legs) in held::payments(books, entries).await? {
+            let names = [seq.to_string(), ids.uetr, ids.transaction_id, ids.end_to_end_id];
+            for name in names.into_iter().filter(|it| is_given(it)) {
+                searched.without_legs.extend(legs.is_empty().then(|| name.clone()));
+                searched.legs.entry(name).or_default().extend(legs.iter().cloned());
             }
         }
-        let lacks_legs = || searched_references(back).any(|id| searched.without_legs.contains(id));
-        let named = match fitting(back, candidates.into_values(), &books.banks) {
-            Ok(fitting) => one_of(books, back, fitting).await?,
-            Err(Cause::NoPayment) if lacks_legs() => Err(Cause::NotReturnable),
-            Err(cause) => Err(cause),
-        };
-        let Ok(named) = &named else {
-            payments.extend(named.err().map(Err));
-            continue;
-        };
-        let parts = searched.parts_of(named[0]).unwrap_or_else(|| vec![named[0].clone()]);
-        if parts.len() > 1 && !divided.insert(named[0].whole()) {
-            break;
-        }
-        let selected = named.iter().find(|paid| paid.seq.to_string() == back.clearing_system_reference);
-        let (payment, named) =
-            (Payment::read(books, parts).await?, selected.map_or(&named[..], std::slice::from_ref));
-        payments.push(back.amount.map(|it| payment.divide(back, it.minor_units, named)).ok_or(Cause::Fault));
+        Ok(searched)
     }
-    Ok(payments)
+
+    /// The payments that a return names, by seq.
+    fn named(&self, back: &Transaction<'_>) -> Vec<&Paid> {
+        let legs = names(back)
+            .filter_map(|name| self.legs.get(&name))
+            .flatten()
+            .filter(|paid| paid.is_named_by(back));
+        let legs = legs.map(|paid| ((paid.seq, &paid.debited, &paid.credited, &paid.currency), paid));
+        BTreeMap::from_iter(legs).into_values().collect()
+    }
+
+    /// All POSTs of the payment that this one belongs to, by seq.
+    fn parts_of(&self, paid: &Paid) -> Vec<Paid> {
+        let legs = self.legs.get(strongest_reference(&paid.references)).filter(|_| paid.held.is_some());
+        let mut parts =
+            Vec::from_iter(legs.into_iter().flatten().filter(|it| it.is_part_of_same(paid)).cloned());
+        parts.dedup_by_key(|it| it.seq);
+        if parts.is_empty() { vec![paid.clone()] } else { parts }
+    }
+
+    /// The only payment of which all that a return says is true. A held one comes as those of its POSTs that the return may mean.
+    fn payment(&self, back: &Instruction<'_>) -> Result<Vec<&Paid>, Cause> {
+        if self.lacks_dates && dates_of(back) == Some(all_dates()) {
+            return Err(Cause::Undated);
+        }
+        match fitting(back, self.named(back), &back.part.rules.banks) {
+            Err(Cause::NoPayment) if names(back).any(|name| self.without_legs.contains(&name)) => {
+                Err(Cause::NotReturnable)
+            }
+            fitting => one_of(back, fitting?),
+        }
+    }
 }
 
-/// The booked payments under the keys that an import would have given the payment.
-async fn by_key(books: &Books<'_>, back: &Transaction<'_>) -> Result<Vec<Paid>, ClientError> {
-    let mut found = Vec::new();
-    for (kind, key) in possible_keys(back, &books.banks) {
-        found.extend(books.find_attempt(key, Paid::of).await?.map(|paid| Paid { kind: Some(kind), ..paid }));
+/// What each return is for. The result ends before a second return of a payment with several POSTs, whose shares depend on the outcome of
+/// the first.
+pub(super) async fn find(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Vec<Found>, ClientError> {
+    let single = Vec::from_iter(returns.iter().copied().filter(|back| back.returned.is_none()));
+    let searched = search(books, &single).await?;
+    let recorded = returns.iter().map(async |back| {
+        let named =
+            || searched.named(back).into_iter().flat_map(|paid| searched.parts_of(paid)).map(|paid| paid.key);
+        let keys = back
+            .returned
+            .map_or_else(|| Vec::from_iter(BTreeSet::from_iter(named())), |it| it.part_keys.clone());
+        legacy::recorded_return(books, back, &keys).await
+    });
+    let recorded = concurrently(recorded.collect()).await?;
+    let (mut found, mut divided) = (Vec::with_capacity(returns.len()), BTreeSet::new());
+    for (back, recorded) in returns.iter().zip(recorded) {
+        found.push(match (recorded, back.returned, searched.payment(back)) {
+            (Some(stored), ..) => Found::Answer(stored),
+            (_, Some(division), _) => Found::Payment(division.clone()),
+            (.., Err(cause)) => Found::Nothing(cause),
+            (.., Ok(named)) => {
+                let parts = searched.parts_of(named[0]);
+                if parts.len() > 1 && !divided.insert(named[0].whole()) {
+                    break;
+                }
+                let amount = back.amount.map_or(0, |amount| amount.minor_units);
+                Found::Payment(Payment::read(books, parts).await?.divide(back, amount, &named))
+            }
+        });
     }
     Ok(found)
 }
 
-/// Both types are tried whichever the return names: a pacs.009 that covers a pacs.008 has the same UETR, and may be booked after the return.
-fn possible_keys(back: &Transaction<'_>, banks: &Banks) -> Vec<(MessageType, Key)> {
+/// The keys that an earlier release may have given a return's payment, which may be too old to have a claim.
+fn old_keys(back: &Transaction<'_>, banks: &Banks) -> Vec<String> {
     let mut payers = BTreeSet::from([back.credited_agent, back.original.debtor_agent]);
     payers.extend(banks.account(back.credited_agent).into_iter().flat_map(|account| banks.names(account)));
-    let date = back.original.date.filter(|_| is_given(back.tx_id));
-    let mut keys = Vec::new();
-    for kind in [MessageType::Pacs008, MessageType::Pacs009] {
-        for payer in payers.iter().filter(|payer| !payer.is_empty()) {
-            keys.extend(is_given(back.uetr).then(|| (kind, Key::by_uetr(kind, payer, back.uetr))));
-            keys.extend(date.map(|date| (kind, Key::by_tx_id(kind, payer, date, back.tx_id))));
-        }
+    payers.retain(|payer| !payer.is_empty() && is_given(back.uetr));
+    let of_type = |kind| payers.iter().map(move |payer| Key::by_uetr(kind, payer, back.uetr).old_stem());
+    [MessageType::Pacs008, MessageType::Pacs009].into_iter().flat_map(of_type).collect()
+}
+
+fn all_dates() -> Dates {
+    (BusinessDate::parse(FIRST_DATE), None)
+}
+
+/// The dates on which a return's payment is searched for, beside the recent ones. Its seq and its UETR need none.
+fn dates_of(back: &Transaction<'_>) -> Option<Dates> {
+    match back.original.date {
+        // The date may be that of a POST, whose references lie in an earlier date.
+        date @ Some(_) => Some((None, date)),
+        None => (!is_given(back.uetr) && stated_seqs(back).next().is_none()).then(all_dates),
     }
-    keys
 }
 
 fn searched_references<'a>(back: &Transaction<'a>) -> impl Iterator<Item = &'a str> {
     [back.uetr, back.tx_id, back.end_to_end_id].into_iter().filter(|reference| is_given(reference)).take(2)
 }
 
-/// The booked payments that have a reference of the returns, by each of their references.
-async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Searched, ClientError> {
-    let recent = books.find(&references_of(returns), (None, None), 0).await?;
-    let (mut entries, mut from_date) = (recent.entries, recent.period.from_date.clone());
-    if recent.period.dates.len() >= DEFAULT_FIND_DATES {
-        // There may be older dates. A return reaches the date that it names, and as far back as on its own date.
-        let first = BusinessDate::parse(&recent.period.from_date);
-        let mut older: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for back in returns {
-            let dates = match back.original.date {
-                date @ Some(_) if date < first => (date, date),
-                None if back.date < books.calendar.today => (None, back.date),
-                _ => continue,
-            };
-            older.entry(dates).or_default().push(*back);
-        }
-        for (dates, returns) in older {
-            // The date that a return names may be that of a POST, whose references lie in an earlier date.
-            for searched in BTreeSet::from([dates, (None, dates.1)]) {
-                let mut found = books.find(&references_of(&returns), searched, 0).await?;
-                found.entries.retain(|stored| searched == dates || booked_as(stored, Kind::Hold).is_some());
-                if !found.entries.is_empty() {
-                    from_date = from_date.min(found.period.from_date);
-                }
-                entries.extend(found.entries);
-            }
+/// The booked payments that the returns may mean.
+async fn search(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Searched, ClientError> {
+    let uetrs = returns.iter().map(|back| back.uetr.to_owned()).filter(|uetr| is_given(uetr));
+    let mut entries = books.named(uetrs.collect()).await?;
+    let old_keys = Vec::from_iter(returns.iter().flat_map(|back| old_keys(back, &books.banks)));
+    let old = books.attempts(old_keys.iter()).await?;
+    entries.extend(old_keys.iter().flat_map(|key| old.of(key)).cloned());
+    entries.extend(books.by_seqs(returns.iter().flat_map(|back| stated_seqs(back))).await?.into_values());
+
+    let named = Searched::of(books, entries.clone()).await?;
+    let is_lost = |back: &&&Instruction<'_>| !named.payment(back).is_ok_and(|it| it[0].held.is_none());
+    let lost = Vec::from_iter(returns.iter().filter(is_lost).map(|back| &back.transaction));
+    if lost.is_empty() {
+        return Ok(named);
+    }
+    let recent = books.find(&references_of(&lost), (None, None)).await?;
+    let (first, mut older, mut lacks_dates) =
+        (BusinessDate::parse(&recent.period.from_date), BTreeMap::<_, Vec<_>>::new(), false);
+    entries.extend(recent.entries);
+    for (dates, back) in lost.iter().filter_map(|back| Some((dates_of(back)?, *back))) {
+        older.entry(dates).or_default().push(back);
+    }
+    let is_searched =
+        |(_, to): &Dates| to.is_some() && *to >= first || recent.period.dates.len() < DEFAULT_FIND_DATES;
+    for (dates, returns) in older.into_iter().filter(|(dates, _)| !is_searched(dates)) {
+        match books.find(&references_of(&returns), dates).await {
+            Err(ClientError::Refused(_)) if dates == all_dates() => lacks_dates = true,
+            found => entries.extend(found?.entries),
         }
     }
     let hold_key = |stored: &v1::StoredEntry| match booked_as(stored, Kind::Hold) {
         Some(hold) => Some(hold.key.clone()),
         None => booked_as(stored, Kind::Post).and(linked_key(stored)).map(str::to_owned),
     };
-    let holds = entries.iter().filter_map(hold_key).collect();
-    entries.extend(linking_to(books.client, &books.journal, &holds, (&from_date, "")).await?);
-    let mut searched = Searched::default();
-    for (ids, legs) in held::payments(books, entries).await? {
-        for reference in
-            [ids.uetr, ids.transaction_id, ids.end_to_end_id].into_iter().filter(|it| is_given(it))
-        {
-            searched.without_legs.extend(legs.is_empty().then(|| reference.clone()));
-            searched.legs.entry(reference).or_default().extend(legs.iter().cloned());
-        }
-    }
-    Ok(searched)
+    let holds =
+        books.named(Vec::from_iter(entries.iter().filter_map(hold_key).collect::<BTreeSet<_>>())).await?;
+    let since = holds.iter().map(|hold| hold.accounting_date.clone()).min().unwrap_or_default();
+    let keys = holds.iter().filter_map(hold_key).collect();
+    entries.extend(linking_to(books.client, &books.journal, &keys, (&since, "")).await?);
+    entries.extend(holds);
+    Ok(Searched { lacks_dates, ..Searched::of(books, entries).await? })
 }
 
 fn references_of<'a>(returns: &[&Transaction<'a>]) -> Vec<&'a str> {
@@ -178,18 +214,18 @@ pub(super) fn is_between(back: &Transaction<'_>, paid: &Paid, banks: &Banks) -> 
 }
 
 fn has_paid(back: &Transaction<'_>, paid: &Paid, banks: &Banks) -> bool {
-    banks.account(back.credited_agent).is_none() || banks.owns(back.credited_agent, &paid.debited)
+    banks.account(back.credited_agent).is_none() || banks.may_have_used(back.credited_agent, &paid.debited)
 }
 
-/// The candidates that the return names, and that are between its banks: at least one.
-fn fitting<'p>(
-    back: &Transaction<'_>,
-    candidates: impl Iterator<Item = &'p Paid>,
-    banks: &Banks,
-) -> Result<Vec<&'p Paid>, Cause> {
-    let named = candidates.filter(|paid| paid.is_named_by(back));
-    let (fitting, others): (Vec<_>, Vec<_>) = named.partition(|paid| is_between(back, paid, banks));
-    let shares_bank = |it: &&Paid| has_paid(back, it, banks) || banks.owns(back.debited_agent, &it.debited);
+/// Those of the payments that a return names which are between its banks: at least one.
+fn fitting<'p>(back: &Transaction<'_>, named: Vec<&'p Paid>, banks: &Banks) -> Result<Vec<&'p Paid>, Cause> {
+    let (fitting, others): (Vec<_>, Vec<_>) =
+        named.into_iter().partition(|paid| is_between(back, paid, banks));
+    // A number that is meant as another reference may be the seq of any payment.
+    let shares_bank = |it: &&Paid| {
+        stated_seqs(back).next().is_none()
+            && (has_paid(back, it, banks) || banks.owns(back.debited_agent, &it.debited))
+    };
     if !fitting.is_empty() {
         Ok(fitting)
     } else if others.iter().any(shares_bank) {
@@ -200,60 +236,38 @@ fn fitting<'p>(
     }
 }
 
-/// The payment that this return has been recorded for, or else the only one of which all that it says is true. A held payment
-/// comes as those of its POSTs that the return may mean: at least one.
-async fn one_of<'p>(
-    books: &Books<'_>,
-    back: &Instruction<'_>,
-    mut payments: Vec<&'p Paid>,
-) -> Result<Result<Vec<&'p Paid>, Cause>, ClientError> {
-    payments.sort_by_key(|paid| paid.held.is_some().then_some(paid.seq));
+/// The only one of some payments of which all that a return says is true, or at least one of its POSTs.
+fn one_of<'p>(back: &Instruction<'_>, mut payments: Vec<&'p Paid>) -> Result<Vec<&'p Paid>, Cause> {
     let first_disagreement = payments.iter().find_map(|paid| paid.disagreement(back));
-    // A repetition that was rejected for its RtrId stays so when a second payment comes to fit it.
-    let mut repeated = Err(Cause::SeveralPayments);
-    if payments.len() > 1 || first_disagreement.is_some() {
-        // Another return of another payment may have the same RtrId.
-        let is_ours = |stored: &v1::StoredEntry| {
-            stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == back.part.id)
-        };
-        let decisive = |it: v1::StoredEntry| (it.refused.is_none() || is_ours(&it)).then_some(it);
-        let keys = payments.iter().map(|paid| Key::of_return(&paid.key, back));
-        let earlier = concurrently(keys.map(|key| books.find_attempt(key, decisive)).collect()).await?;
-        if let Some(at) = earlier.iter().position(|stored| stored.as_ref().is_some_and(is_ours)) {
-            // A refused return may come again with a new date and amount, which may need other POSTs of the same payment.
-            let (recorded, is_refused) = (payments[at], earlier[at].iter().any(|it| it.refused.is_some()));
-            payments.retain(|paid| {
-                is_refused && paid.is_part_of_same(recorded) && paid.disagreement(back).is_none()
-            });
-            return Ok(Ok(if payments.is_empty() { vec![recorded] } else { payments }));
-        }
-        let is_booked = |it: &Option<_>| it.as_ref().and_then(|it| booked_as(it, Kind::Reversal)).is_some();
-        if let Some(at) = earlier.iter().position(is_booked) {
-            repeated = Ok(vec![payments[at]]);
-        }
-    }
     payments.retain(|paid| paid.disagreement(back).is_none());
-    if let Some(cause) = first_disagreement.filter(|_| payments.is_empty()) {
-        return Ok(Err(cause));
-    }
-    let named = back.original;
-    let is_of_type = |paid: &&Paid| paid.kind.is_some_and(|kind| named.message_type.starts_with(kind.name()));
-    if payments.iter().any(is_of_type) {
-        payments.retain(is_of_type);
-    }
     let is_one =
         |parts: &[&Paid]| parts.first().is_some_and(|first| parts.iter().all(|it| it.is_part_of_same(first)));
-    if !is_one(&payments) {
-        payments.retain(|paid| is_given(named.message_id) && paid.references.message_id == named.message_id);
+    // What agrees with the return comes before what merely does not say.
+    let (named, banks) = (back.original, &back.part.rules.banks);
+    let preferences: [&dyn Fn(&Paid) -> bool; 3] = [
+        &|paid| is_given(back.uetr) && paid.references.uetr == back.uetr,
+        &|paid| {
+            paid.message_type(banks).is_some_and(|kind| named.message_type.starts_with(kind.name()))
+                && is_given(back.uetr)
+        },
+        &|paid| is_given(named.message_id) && paid.references.message_id == named.message_id,
+    ];
+    for is_preferred in preferences {
+        if !is_one(&payments) && payments.iter().any(|paid| is_preferred(paid)) {
+            payments.retain(|paid| is_preferred(paid));
+        }
     }
-    Ok(if is_one(&payments) { Ok(payments) } else { repeated })
+    match first_disagreement {
+        _ if is_one(&payments) => Ok(payments),
+        Some(cause) if payments.is_empty() => Err(cause),
+        _ => Err(Cause::SeveralPayments),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::input::example;
+    use super::super::input::{example, example_instruction};
     use super::*;
-    use crate::participants::example_banks;
 
     fn paid() -> Paid {
         let (uetr, transaction_id, end_to_end_id) = ("u".into(), "T1".into(), "E1".into());
@@ -285,20 +299,48 @@ mod tests {
             ("C", "B", Some(Cause::NoPayment)),
         ] {
             let back = Transaction { debited_agent, credited_agent, ..example() };
-            let found = fitting(&back, [paid()].iter(), &Banks::new(&accounts, "TERCET")).err();
+            let found = fitting(&back, vec![&paid()], &Banks::new(&accounts, "TERCET")).err();
             assert_eq!(found, cause, "{debited_agent} to {credited_agent}");
         }
     }
 
     #[test]
-    fn a_payment_is_looked_for_under_each_alias_and_by_the_strongest_references() {
-        let mut back = Transaction { credited_agent: "AAAACNBJ", uetr: "u", end_to_end_id: "E", ..example() };
-        back.original.date = back.date;
-        let keys = possible_keys(&back, &example_banks());
-        for kind in [MessageType::Pacs008, MessageType::Pacs009] {
-            assert!(keys.contains(&(kind, Key::by_uetr(kind, "1001", "u"))));
-            assert!(keys.contains(&(kind, Key::by_tx_id(kind, "1002", back.date.unwrap(), "T1"))));
+    fn a_return_means_the_seq_that_it_states_or_nothing() {
+        let of = |seq, tx_id: &str, own: &str| {
+            let (transaction_id, clearing_system_reference) = (tx_id.into(), own.into());
+            let references =
+                v1::References { transaction_id, clearing_system_reference, ..Default::default() };
+            Paid {
+                seq,
+                key: format!("k{seq}"),
+                debited: "a-1".into(),
+                credited: "BBBBCNSH".into(),
+                references,
+                ..paid()
+            }
+        };
+        let mut searched = Searched::default();
+        for paid in [of(8, "T1", ""), of(9, "T2", ""), of(10, "T2", ""), of(11, "", ""), of(12, "T3", "8")] {
+            for name in [paid.seq.to_string(), paid.references.transaction_id.clone()] {
+                searched.legs.entry(name).or_default().push(paid.clone());
+            }
         }
-        assert!(searched_references(&back).eq(["u", "T1"]));
+        for (tx_id, clearing_system_reference, expected) in [
+            ("T1", "", Ok(8)),
+            ("", "8", Ok(8)),
+            ("T2", "8", Err(Cause::WrongReference)),
+            ("T2", "10", Ok(10)),
+            ("T2", "", Err(Cause::SeveralPayments)),
+            ("T1", "77", Err(Cause::WrongReference)),
+            ("TERCET-11", "", Ok(11)),
+            ("TERCET-11", "8", Err(Cause::WrongReference)),
+            ("T3", "8", Ok(12)),
+        ] {
+            let (debited_agent, credited_agent) = ("BBBBCNSH", "AAAACNBJ");
+            let back =
+                Transaction { tx_id, clearing_system_reference, debited_agent, credited_agent, ..example() };
+            let found = searched.payment(&example_instruction(MessageType::Pacs004, "M", back));
+            assert_eq!(found.map(|it| it[0].seq), expected, "{tx_id} {clearing_system_reference}");
+        }
     }
 }

@@ -6,6 +6,11 @@ use tercet_iso20022::message::{Chain, Header, Particulars};
 
 use super::causes::Cause;
 
+/// Whether a message says that it is a test.
+pub(super) fn is_test(header: &Header) -> bool {
+    header.service.eq_ignore_ascii_case("TEST") || header.test_code.eq_ignore_ascii_case("T")
+}
+
 /// The first reason why a message's transaction is never booked, although it is well-formed.
 pub(super) fn objection(header: &Header, particulars: &Particulars<'_>, takes_tests: bool) -> Option<Cause> {
     let is = |text: &str, code: &str| text.eq_ignore_ascii_case(code);
@@ -15,7 +20,7 @@ pub(super) fn objection(header: &Header, particulars: &Particulars<'_>, takes_te
     let settles = ["CLRG", "INDA", "INGA"].iter().any(|code| is(method, code));
     [
         (!header.copy.is_empty(), Cause::Copy),
-        (!takes_tests && (is(&header.service, "TEST") || is(&header.test_code, "T")), Cause::Test),
+        (!takes_tests && is_test(header), Cause::Test),
         (is(method, "COVE") || is_advice || particulars.is_reimbursed && !settles, Cause::Announcement),
         (!settles && !method.is_empty(), Cause::OtherMethod),
         (particulars.is_timed, Cause::Timed),

@@ -5,23 +5,22 @@
 
 use std::collections::HashSet;
 
-use tercet_iso20022::message::MessageType;
+use tercet_iso20022::message::{FaultCode, MessageType};
 use tercet_iso20022::read::Form;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answers::Answers;
 use super::books::Books;
 use super::causes::Cause;
-use super::entries::{Draft, PAYLOAD_BYTES, Terms};
+use super::entries::PAYLOAD_BYTES;
 use super::files::InputFile;
 use super::input::{Content, Instruction, Part, Rules};
-use super::keys::Key;
 use super::report::Report;
-use super::returns::{self, MAX_RETURNS};
+use super::returns::MAX_RETURNS;
 use super::send::Sender;
-use super::slots::{MAX_DRAFTS, Slot};
+use super::slots::{MAX_DRAFTS, Slot, State};
 use super::verdict::Verdict;
-use super::{doubts, groups, versions};
+use super::{doubts, groups};
 use crate::Notice;
 use crate::failure::Failure;
 
@@ -53,9 +52,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let mut run = Run { books, sender: Sender::new(books), answers: books.answers.as_ref(), report };
     let with_returns = run.pass(Pass::Payments, files.iter().collect(), rules).await?;
-    run.pass(Pass::Returns, with_returns, rules).await?;
-    run.sender.guard.summarise_claims().await;
-    Ok(())
+    run.pass(Pass::Returns, with_returns, rules).await.map(drop)
 }
 
 impl Run<'_, '_> {
@@ -151,48 +148,24 @@ impl Run<'_, '_> {
         let mut left = parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let mut orders =
             parts.iter().enumerate().flat_map(|(at, part)| part.transactions().map(move |it| (at, it)));
-        // The keys of each part. A second transaction with equal content would get the first one's receipt, and look booked.
+        // The keys of each part. A second transaction with the same one would get the first one's answer, and look booked.
         let mut seen = vec![HashSet::new(); parts.len()];
-        self.sender.guard.history.expect(parts.iter().map(Part::len).sum());
-        let changed = match pass {
-            Pass::Payments => versions::changed(self.books, &mut self.sender.guard.history, parts).await?,
-            Pass::Returns => HashSet::new(),
-        };
-        let mut deferred = Vec::new();
         while left > 0 {
-            let mut chunk = std::mem::take(&mut deferred);
-            if chunk.is_empty() {
-                chunk = next_chunk(&mut orders, if pass == Pass::Returns { MAX_RETURNS } else { MAX_DRAFTS });
-            }
-            for (_, it) in chunk.iter_mut().filter(|(at, _)| changed.contains(at)) {
-                it.objection.get_or_insert(Cause::ChangedMessage);
-            }
-            let drafts = self.drafts(pass, &chunk).await?;
-            let (chunk, rest) = chunk.split_at(drafts.len());
-            deferred = rest.to_vec();
-            let guard = &mut self.sender.guard;
-            guard.history.find_rejections(chunk.iter().filter_map(|(_, it)| it.date)).await?;
-            let undrafted =
-                chunk.iter().zip(&drafts).filter_map(|((_, it), draft)| Some((it, *draft.as_ref().err()?)));
-            guard.record(undrafted.collect()).await?;
-            let slots = drafts.into_iter().zip(chunk).map(|(draft, (at, it))| {
-                // A pending payment keeps its key, or a later import would reject the one that was booked in its place.
-                let keeps_key = pass == Pass::Payments && it.fault.is_none() && it.objection.is_none();
-                let pending = || Some(Key::of_payment(it, it.debited_agent, it.date.filter(|_| keeps_key)?));
-                let key = draft.as_ref().map_or_else(|_| pending(), |draft| Some(draft.key));
-                match draft {
-                    _ if key.is_some_and(|key| !seen[*at].insert(key)) => {
-                        Slot::Decided(Cause::Repeated.into())
-                    }
-                    Ok(draft) => Slot::Waiting(Box::new(draft)),
-                    Err(cause) => Slot::Decided(guard.history.rejections.final_cause(it, cause).into()),
-                }
+            let chunk = next_chunk(&mut orders, if pass == Pass::Returns { MAX_RETURNS } else { MAX_DRAFTS });
+            let slots = chunk.iter().map(|(at, it)| {
+                let slot = Slot::new(it);
+                let cause = match &it.fault {
+                    Some(fault) if fault.code != FaultCode::NoCurrency => Cause::Fault,
+                    _ if !seen[*at].insert((slot.stem.hash, it.written_date)) => Cause::Repeated,
+                    _ => return slot,
+                };
+                Slot { state: State::Decided(cause.into()), ..slot }
             });
-            let mut slots: Vec<Slot<'_>> = slots.collect();
-            let sent = self.sender.send(&mut slots).await;
-            for (slot, (at, transaction)) in slots.iter().zip(chunk) {
-                let Slot::Decided(outcome) = slot else { continue };
-                self.report.transaction(transaction, outcome)?;
+            let mut slots = Vec::from_iter(slots);
+            let sent = self.sender.decide(&mut slots).await;
+            for (slot, (at, transaction)) in slots.into_iter().zip(&chunk) {
+                let State::Decided(outcome) = slot.state else { continue };
+                self.report.transaction(transaction, &outcome)?;
                 verdicts[*at].extend(self.answers.map(|_| outcome.verdict));
             }
             sent?;
@@ -202,37 +175,6 @@ impl Run<'_, '_> {
             self.report.listener.advance(share)?;
         }
         self.report.listener.advance(bytes)
-    }
-
-    /// The drafts of a chunk, or of as many of its first returns as do not depend on each other.
-    async fn drafts<'a>(
-        &self,
-        pass: Pass,
-        chunk: &'a [Order<'a>],
-    ) -> Result<Vec<Result<Draft<'a>, Cause>>, Failure> {
-        let books = self.books;
-        let checked = chunk.iter().map(|(_, it)| {
-            match (Terms::of(it, &books.calendar, &books.currencies), it.objection) {
-                _ if it.fault.is_some() => Err(Cause::Fault),
-                (Err(_), Some(cause)) => Err(cause),
-                (_, Some(cause @ Cause::OtherSender)) if it.part.rules.is_stranger_to(it.debited_agent) => {
-                    Err(cause)
-                }
-                (terms, _) => Ok((it, terms?)),
-            }
-        });
-        if pass == Pass::Payments {
-            return Ok(checked.map(|it| it.and_then(|(it, terms)| Draft::of_payment(it, terms))).collect());
-        }
-        let sought = checked.clone().flatten().map(|(back, _)| back).filter(|back| back.returned.is_none());
-        let mut payments = returns::find(books, &Vec::from_iter(sought)).await?.into_iter();
-        let drafts = checked.map_while(|checked| {
-            let Ok((back, terms)) = checked else { return checked.err().map(Err) };
-            let division = back.returned.cloned().map(Ok).or_else(|| payments.next())?;
-            let division = division.map_err(|cause| back.objection.unwrap_or(cause));
-            Some(division.and_then(|it| Draft::of_return(back, terms, it)))
-        });
-        Ok(drafts.collect())
     }
 }
 

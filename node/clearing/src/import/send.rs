@@ -1,299 +1,380 @@
-//! Books entries in their order, and decides about keys that other entries have.
+//! Takes transactions to their answers: sends their entries, and records their rejections under the same keys.
 //!
-//! A request is first sent all or nothing, which books the usual one at once. If a key is taken, nothing is booked yet, so an entry that
-//! needs a suffix keeps its place before those that may rely on its money. If the journal's state refuses an entry, the same request goes
-//! again with RECORD.
+//! The ledger says what repeats a payment, so nothing here compares two transactions.
 //!
-//! Invariants: a suffix is tried only if refused entries have all the keys before it, so at most one entry of a transaction is ever booked;
-//! no request has two drafts that may be twins, or a draft that the guard has not cleared; the refusal of one entry costs no other its turn.
+//! Invariants: entries are sent in the order of the files; a rejection whose reason may pass is recorded before it is answered; a key
+//! decides between a rejection and a booking, also of two imports at once; the refusal of one entry costs no other its turn.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::HashSet;
 use std::time::Duration;
 
-use futures::TryStreamExt;
-use tercet_proto::canonical::{BusinessDate, EntryResult, Refused};
+use tercet_iso20022::message::MessageType;
+use tercet_ledger::identity::{Form, Origin};
+use tercet_ledger::payment::agrees;
+use tercet_proto::canonical::{EntryResult, Refused};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{self, Refusal};
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 
-use super::books::{Books, detached};
-use super::causes::Cause;
-use super::entries::Draft;
-use super::guard::Guard;
-use super::keys::{LAST_ATTEMPT, is_given};
-use super::slots::{Outcome, Remark, Slot, drafts};
-use super::twins::{by_holder, judge_refusal, kinship, rejection};
+use super::books::Books;
+use super::causes::{Cause, Finality};
+use super::definitions;
+use super::details::{Details, compare, has_terms_of};
+use super::entries::{Draft, Terms};
+use super::input::Instruction;
+use super::keys::is_imported;
+use super::legacy::Legacy;
+use super::payload::asked_date;
+use super::recall::{answered, outcome_by, recall};
+use super::returns::{self, Found};
+use super::slots::{Outcome, Remark, Slot, State};
 use super::verdict::Verdict;
 use crate::failure::{Failure, FailureKind};
 
-/// So many requests may decide nothing before their entries are given up.
+/// So many requests in a row may decide nothing before their entries are given up.
 const MAX_RETRIES: u32 = 8;
-/// So many entries are read in a row for each key that is taken, before the others are looked up one by one.
-const READ_AHEAD: u64 = 16;
 /// After an unknown outcome, the import goes on only if the journal answers a read in this time.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether the request is booked if it asks for RECORD. The journal reports a taken key before any of these reasons.
+/// Whether the request is booked if it asks for RECORD.
 fn is_recordable(reason: Reason) -> bool {
     reason == Reason::EntryRefused || EntryResult::recorded(Refused::new(reason)).is_some()
 }
 
-/// How many of the slots can share a request.
-fn distinct(slots: &[Slot<'_>], may_share_ids: bool) -> usize {
-    let (mut keys, mut marks) = (HashSet::with_capacity(slots.len()), HashMap::with_capacity(slots.len()));
-    // By TxId and amount: the end-to-end ids. An empty one stands for none.
-    let mut alike: HashMap<_, HashSet<String>> = HashMap::new();
-    let mut differs = |draft: &Draft<'_>| {
-        let amount = draft.entry.postings.first().map(|posting| posting.amount);
-        let own = draft.entry.references.iter().map(|ids| &*ids.end_to_end_id).find(|id| is_given(id));
-        let seen = alike.entry((draft.marks[0], amount)).or_default();
-        (seen.is_empty() || own.is_some() && !seen.contains(""))
-            && seen.insert(own.unwrap_or_default().to_owned())
-    };
-    // A payment that looks like an earlier one is judged once that is booked.
-    let mut prints = HashMap::new();
-    let mut is_new = |draft: &Draft<'_>| {
-        // Payments that each have a UETR may share their TxId, if their amounts or their end-to-end ids differ.
-        let [by_id, by_uetr] = draft.marks;
-        let may_share = may_share_ids && by_uetr.is_some() && differs(draft);
-        draft.further.is_empty()
-            && !draft.division.has_chosen_posts
-            && keys.insert(draft.key)
-            && draft
-                .prints
-                .iter()
-                .flatten()
-                .all(|print| !print.repeats(*prints.entry(print.same).or_insert(*print)))
-            && by_id
-                .is_none_or(|mark| marks.insert(mark, may_share).is_none_or(|may_too| may_too && may_share))
-            && by_uetr.is_none_or(|mark| marks.insert(mark, false).is_none())
-    };
-    // The first draft goes in any case. So one with further entries or chosen POSTs goes alone.
-    let first = slots.iter().position(|slot| slot.draft().is_some()).map_or(0, |at| at + 1);
-    slots.iter().take_while(|slot| slot.draft().is_none_or(&mut is_new)).count().max(first)
+/// What the ledger's refusal of a duplicate or a doubt means. A key that is taken looks like a duplicate, until it is looked up.
+fn repetition(reason: &str, seq: Option<&String>) -> Option<Cause> {
+    let seq = seq?.parse().ok()?;
+    let causes =
+        [(Reason::KeyConflict, Cause::Duplicate(seq)), (Reason::ConditionFailed, Cause::MayRepeat(seq))];
+    causes.into_iter().find(|(known, _)| known.as_str() == reason).map(|(_, cause)| cause)
+}
+
+/// Whether the operator's word may overrule the ledger: a program's entry with this UETR may be the payment's cover, and a payment and its
+/// cover may be returned with one id.
+fn may_be_another(draft: &Draft<'_>, first: &v1::Entry) -> bool {
+    if let Some((ours, theirs)) = draft.entry.link.as_ref().zip(first.link.as_ref()) {
+        return ours.key != theirs.key && !draft.is_of_parts;
+    }
+    let [own, other] = [&draft.entry, first].map(|entry| draft.it.part.rules.banks.parties(entry));
+    !is_imported(first)
+        && first.references.as_ref().is_some_and(|ids| {
+            agrees(draft.it.uetr, &ids.uetr) == Some(true)
+                && (!own.pays_like(&other) || agrees(draft.it.tx_id, &ids.transaction_id) == Some(false))
+        })
+}
+
+/// The state of a row that the ledger holds back for an earlier entry.
+fn beside_row<'a>(it: &Instruction<'_>, first: &v1::StoredEntry) -> Option<State<'a>> {
+    let entry = first.entry.as_ref().filter(|entry| {
+        Origin::of(&entry.key).is_some_and(|origin| origin.form == Form::Row)
+            && asked_date(entry) == it.date
+            && entry.references.as_ref().is_some_and(|ids| ids.transaction_id == it.tx_id)
+            && entry
+                .postings
+                .first()
+                .is_some_and(|debit| it.part.rules.banks.owns(it.debited_agent, &debit.account))
+    })?;
+    Some(match Some(compare(it, entry)).filter(|_| has_terms_of(it, entry)) {
+        Some(details @ Details::Same) => answered(it, first, outcome_by(details, it, first)),
+        Some(details @ (Details::Changed | Details::Unknown))
+            if it.part.rules.order.assumes_same_customers =>
+        {
+            answered(it, first, outcome_by(details, it, first))
+        }
+        _ => State::Barred(Cause::ChangedRow(first.seq)),
+    })
 }
 
 /// Sends the entries of an import.
 pub(super) struct Sender<'b> {
     books: &'b Books<'b>,
-    pub(super) guard: Guard<'b>,
-    /// The newest entry that is known to be older than the present request. A replay above it answers the request's own lost attempt.
-    newest_seq: u64,
-    /// Whether an attempt with the present request's entries has an unknown outcome.
+    legacy: Legacy<'b>,
+    /// The keys of the notes that name the definitions of this import's messages.
+    definitions: HashSet<String>,
+    /// Whether an attempt with the present entries has an unknown outcome.
     is_in_doubt: bool,
 }
 
 impl<'b> Sender<'b> {
     pub(super) fn new(books: &'b Books<'b>) -> Self {
-        Self { books, guard: Guard::new(books), newest_seq: books.head_seq, is_in_doubt: false }
+        Self { books, legacy: Legacy::new(books), definitions: HashSet::new(), is_in_doubt: false }
     }
 
-    /// Decides all slots. After a failure, those that are decided stay so.
-    pub(super) async fn send(&mut self, all: &mut [Slot<'_>]) -> Result<(), Failure> {
-        let since = drafts(all).map(|draft| draft.date).min();
-        self.guard.begin(all).await?;
-        let mut slots = &mut *all;
-        while !slots.is_empty() {
-            self.guard.judge(slots).await?;
-            let mut count = distinct(slots, false);
-            let sent_on = || slots.iter().filter_map(|slot| slot.draft()?.it.sent_on()).min();
-            if count < slots.len()
-                && distinct(slots, true) > count
-                && !self.guard.legacy.may_be_refused_before(sent_on()).await?
-            {
-                count = distinct(slots, true);
-            }
-            let (request, rest) = slots.split_at_mut(count);
+    /// Decides all slots, which are all payments or all returns. After a failure, those that are decided stay so.
+    pub(super) async fn decide(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        recall(self.books, slots).await?;
+        let mut rest = &mut *slots;
+        while !rest.is_empty() {
+            let count = self.draft(rest).await?;
+            let (drafted, later) = rest.split_at_mut(count);
+            self.legacy.keep_rejections(drafted).await?;
             self.is_in_doubt = false;
-            self.decide(request).await.map_err(|failure| {
+            self.settle(drafted).await.map_err(|failure| {
                 if self.is_in_doubt { Failure::new(FailureKind::Unknown, failure.message) } else { failure }
             })?;
-            let entries = request.iter_mut().filter_map(|slot| slot.outcome()?.verdict.entry);
-            self.newest_seq = entries.fold(self.newest_seq, |newest, entry| newest.max(entry.seq));
-            self.guard.history.catch_up(Some(self.newest_seq)).await?;
-            slots = rest;
+            rest = later;
         }
-        Ok(self.guard.remark_reversals(all, since).await?)
+        Ok(self.drop_remarks_on_returns(slots).await?)
     }
 
-    async fn decide(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
-        let (mut on_refusal, mut retries) = (OnRefusal::RefuseAll, 0);
-        loop {
-            self.guard.clear(slots).await?;
-            let entries: Vec<v1::Entry> = drafts(slots).flat_map(Draft::entries).collect();
-            let repeats = drafts(slots).flat_map(|draft| draft.repeats.iter().copied()).collect();
-            // With RECORD, only some shares of a return might be booked.
-            let is_divided = drafts(slots).any(|it| !it.further.is_empty());
-            let has_chosen_posts = drafts(slots).any(|it| it.division.has_chosen_posts);
-            // A recorded refusal would be final, although other POSTs may have enough left.
-            let is_outdated = |reason| {
-                has_chosen_posts && matches!(reason, Reason::ReversedAlready | Reason::ReversalExceeds)
+    /// Drafts the new slots, or as many of the first returns as do not depend on each other. Returns how many slots it has passed.
+    async fn draft<'a>(&self, slots: &mut [Slot<'a>]) -> Result<usize, Failure> {
+        let books = self.books;
+        let terms =
+            |it: &Instruction<'_>| match (Terms::of(it, &books.calendar, &books.currencies), it.objection) {
+                _ if it.fault.is_some() => Err(Cause::Fault),
+                (Err(_), Some(cause)) => Err(cause),
+                (terms, _) => terms,
             };
-            let may_record = |reason| is_recordable(reason) && !is_divided && !is_outdated(reason);
-            if entries.is_empty() {
+        let is_sought = |slot: &&Slot<'_>| {
+            matches!(slot.state, State::New)
+                && slot.it.part.kind == MessageType::Pacs004
+                && terms(slot.it).is_ok()
+        };
+        let sought = Vec::from_iter(slots.iter().filter(is_sought).map(|slot| slot.it));
+        let mut payments = returns::find(books, &sought).await?.into_iter();
+        for (at, slot) in slots.iter_mut().enumerate().filter(|(_, slot)| matches!(slot.state, State::New)) {
+            let (it, draft) = (
+                slot.it,
+                match terms(slot.it) {
+                    Ok(terms) if slot.it.part.kind != MessageType::Pacs004 => {
+                        Draft::of_payment(slot.it, terms)
+                    }
+                    Ok(terms) => match payments.next() {
+                        Some(Found::Payment(division)) => Draft::of_return(slot.it, terms, division),
+                        Some(Found::Answer(stored)) => {
+                            slot.state = answered(slot.it, &stored, Outcome::known(&stored));
+                            continue;
+                        }
+                        Some(Found::Nothing(cause)) => Err(cause),
+                        None => return Ok(at),
+                    },
+                    Err(cause) => Err(cause),
+                },
+            );
+            slot.state = match (draft, it.objection) {
+                (Err(cause @ (Cause::Fault | Cause::OtherSender)), _)
+                | (_, Some(cause))
+                | (Err(cause), _) => State::Barred(cause),
+                (Ok(draft), None) => State::Drafted(Box::new(draft)),
+            };
+        }
+        Ok(slots.len())
+    }
+
+    /// Sends requests until all slots are decided.
+    async fn settle(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        let notes = slots.iter().filter_map(|slot| definitions::note(self.books, slot.draft()?));
+        let notes = notes.filter(|note| self.definitions.insert(note.key.clone())).collect();
+        self.books.append_notes(notes).await?;
+        let mut retries = 0;
+        loop {
+            self.answer_unrecorded(slots).await?;
+            let count = |slots: &[Slot<'_>]| {
+                slots
+                    .iter()
+                    .map(|it| usize::from(it.is_open()) + usize::from(it.draft().is_some()))
+                    .sum::<usize>()
+            };
+            let before = count(slots);
+            if before == 0 {
                 return Ok(());
             }
+            let request = next_request(slots);
+            let has_advanced = self.send(request).await?;
+            // Another import may have taken a key, also one of an earlier release.
+            recall(self.books, request).await?;
+            retries = if has_advanced || count(slots) < before { 0 } else { retries + 1 };
             if retries > MAX_RETRIES {
                 return Err(Failure::new(
                     FailureKind::Unknown,
                     "the journal gives no receipts for a request",
                 ));
             }
-            let asked = std::mem::replace(&mut on_refusal, OnRefusal::RefuseAll);
-            let has_advanced = match self.books.append(entries, asked, repeats).await {
-                Ok(receipts) => self.take_receipts(slots, receipts),
-                Err(ClientError::Refused(refusal)) if refusal.metadata.contains_key("duplicate_of") => {
-                    self.resolve_duplicate(slots, refusal).await?
-                }
-                Err(ClientError::Refused(refusal)) if refusal.reason == Reason::KeyConflict => {
-                    self.resolve_conflicts(slots, &refusal).await?
-                }
-                Err(ClientError::Refused(refusal))
-                    if asked == OnRefusal::RefuseAll && may_record(refusal.reason) =>
-                {
-                    self.guard.reconsider(slots).await?;
-                    on_refusal = OnRefusal::Record;
-                    true
-                }
-                Err(ClientError::Refused(refusal)) => {
-                    let culprit = refusal.entry().or_else(|| self.denied_draft(slots, &refusal));
-                    let mut waiting = slots.iter_mut().filter(|slot| slot.draft().is_some());
-                    let is_malformed = refusal.reason.is_malformed();
-                    // Only a malformed entry cannot have been booked by an earlier attempt.
-                    let at = is_outdated(refusal.reason).then_some(0).or(culprit);
-                    let at = at.filter(|_| is_malformed || !self.is_in_doubt);
-                    let Some(slot) = at.and_then(|at| waiting.nth(if is_divided { 0 } else { at })) else {
-                        return Err(Failure::refused(refusal));
-                    };
-                    *slot = Slot::Decided(Outcome::from(match refusal.reason {
-                        reason if is_outdated(reason) => Cause::ReturnedMeanwhile,
-                        reason if is_malformed => Cause::Refused(reason),
-                        reason => Cause::NotTaken(reason),
-                    }));
-                    true
-                }
-                // A refusal after a lost answer ends so, too, although the cluster is well.
-                Err(error @ ClientError::Unknown { .. }) => {
-                    self.is_in_doubt = true;
-                    let read = self.books.client.get_journal(&self.books.journal);
-                    if asked == OnRefusal::Record
-                        || !matches!(tokio::time::timeout(READ_TIMEOUT, read).await, Ok(Ok(_)))
-                    {
-                        return Err(error.into());
-                    }
-                    false
-                }
-                Err(error) => return Err(error.into()),
-            };
-            retries += u32::from(!has_advanced);
         }
+    }
+
+    /// Decides the barred slots that need nothing under their keys.
+    async fn answer_unrecorded(&self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        let mut notes = Vec::new();
+        for slot in slots.iter().filter(|slot| matches!(slot.state, State::Barred(Cause::OtherSender))) {
+            let stem = if slot.it.is_undated() { slot.stem.undated() } else { slot.stem };
+            let senders = [slot.it.part.rules.order.sender.as_deref(), None];
+            notes.extend(senders.map(|sender| self.books.note(stem.refused_for(sender), Vec::new())));
+        }
+        self.books.append_notes(notes).await?;
+        for slot in slots {
+            let cause = match slot.state {
+                State::Drafted(_) if slot.it.is_rejected() => Cause::ByOperator,
+                State::Barred(cause) => cause,
+                _ => continue,
+            };
+            slot.state = match (cause.finality(slot.it), slot.lifted.take()) {
+                (_, Some(rejection)) => State::Decided(*rejection),
+                (Finality::Pending, _) if slot.it.is_rejected() => State::Barred(Cause::ByOperator),
+                (Finality::Recorded, _) => State::Barred(cause),
+                _ => State::Decided(cause.into()),
+            };
+        }
+        Ok(())
+    }
+
+    /// Sends the open slots in one request. Returns whether it has learnt something that leaves them open.
+    async fn send(&mut self, slots: &mut [Slot<'_>]) -> Result<bool, Failure> {
+        let open = Vec::from_iter(slots.iter_mut().filter(|slot| slot.is_open()));
+        let alone = open.first().and_then(|slot| slot.draft()).filter(|draft| draft.goes_alone());
+        let entries = open.iter().flat_map(|slot| match &slot.state {
+            State::Drafted(draft) => draft.entries(&slot.key()),
+            State::Barred(cause) => vec![self.books.note(slot.key(), Verdict::rejection(slot.it, *cause))],
+            State::New | State::Decided(_) => Vec::new(),
+        });
+        // With RECORD, only some shares of a return might be booked.
+        let is_whole = alone
+            .is_some_and(|draft| !draft.further.is_empty() || draft.has_chosen_posts && !draft.is_refused);
+        let request = v1::AppendRequest {
+            journal: self.books.journal.clone(),
+            entries: entries.collect(),
+            on_refusal: if is_whole { OnRefusal::RefuseAll } else { OnRefusal::Record }.into(),
+            repeats_references_of: alone.map(|draft| draft.repeats.clone()).unwrap_or_default(),
+            not_repeated: open.first().is_some_and(|slot| slot.it.is_confirmed()),
+            ..Default::default()
+        };
+        let mut repetitions = Vec::new();
+        match self.books.client.append(request).await {
+            Ok(response) => {
+                for (slot, receipt) in open.into_iter().zip(response.receipts) {
+                    let refused = receipt.refused.as_ref().filter(|_| receipt.seq == 0);
+                    match (refused.map(|it| repetition(&it.reason, it.metadata.get("seq"))), &slot.state) {
+                        (None, State::Drafted(draft)) => slot.state = State::Decided(draft.outcome(receipt)),
+                        (None, State::Barred(cause)) => slot.state = State::Decided((*cause).into()),
+                        (Some(Some(cause)), State::Drafted(_)) => repetitions.push((slot, cause)),
+                        _ => {}
+                    }
+                }
+            }
+            Err(ClientError::Refused(refusal)) => {
+                let culprit = refusal
+                    .entry()
+                    .map(|at| if is_whole { 0 } else { at })
+                    .or_else(|| self.denied(&open, &refusal));
+                let Some(slot) = culprit.and_then(|at| open.into_iter().nth(at)) else {
+                    return Err(Failure::refused(refusal));
+                };
+                let State::Drafted(draft) = &mut slot.state else { return Err(Failure::refused(refusal)) };
+                let is_doubt = refusal.reason != Reason::ConditionFailed
+                    || refusal.cause() == Some(refusal::Cause::MayRepeat);
+                let cause = match (
+                    repetition(refusal.reason.as_str(), refusal.metadata.get("seq")),
+                    refusal.reason,
+                ) {
+                    (Some(cause), _) if is_doubt => cause,
+                    // A recorded refusal would be final, although other POSTs may have enough left.
+                    (_, Reason::ReversedAlready | Reason::ReversalExceeds) => Cause::ReturnedMeanwhile,
+                    (_, reason) if is_whole && is_recordable(reason) && draft.further.is_empty() => {
+                        draft.is_refused = true;
+                        return Ok(true);
+                    }
+                    (_, reason) if reason.is_malformed() => Cause::Refused(reason),
+                    (_, reason) => Cause::NotTaken(reason),
+                };
+                repetitions.push((slot, cause));
+            }
+            // A refusal after a lost answer ends so, too, although the cluster is well.
+            Err(error @ ClientError::Unknown { .. }) => {
+                self.is_in_doubt = true;
+                let read = self.books.client.get_journal(&self.books.journal);
+                if !matches!(tokio::time::timeout(READ_TIMEOUT, read).await, Ok(Ok(_))) {
+                    return Err(error.into());
+                }
+            }
+            Err(error) => return Err(error.into()),
+        }
+        self.bar(repetitions).await
+    }
+
+    /// Bars the drafts that the journal has not taken, unless the entry that they repeat says otherwise. Returns whether one goes again.
+    async fn bar(&self, refused: Vec<(&mut Slot<'_>, Cause)>) -> Result<bool, Failure> {
+        let needed = |(slot, cause): &(&mut Slot<'_>, Cause)| match *cause {
+            Cause::Duplicate(seq) if slot.it.is_confirmed_by_name() => Some(seq),
+            Cause::MayRepeat(seq) if slot.it.part.is_table() => Some(seq),
+            _ => None,
+        };
+        let (earlier, mut goes_again) = (self.books.by_seqs(refused.iter().filter_map(needed)).await?, false);
+        for (slot, cause) in refused {
+            let first = cause.repeated_seq().and_then(|seq| earlier.get(&seq));
+            match (cause, first.zip(first.and_then(|it| it.entry.as_ref())), &mut slot.state) {
+                (Cause::Duplicate(seq), Some((_, first)), State::Drafted(draft))
+                    if slot.it.is_confirmed_by_name()
+                        && may_be_another(draft, first)
+                        && !draft.repeats.contains(&seq) =>
+                {
+                    draft.repeats.push(seq);
+                    goes_again = true;
+                }
+                (Cause::MayRepeat(_), Some((first, _)), _) if slot.it.part.is_table() => {
+                    slot.state = beside_row(slot.it, first).unwrap_or(State::Barred(cause));
+                }
+                _ => slot.state = State::Barred(cause),
+            }
+        }
+        Ok(goes_again)
     }
 
     /// The position of a draft that needs a clearing operator. It stays pending, so that it holds up no other.
-    fn denied_draft(&self, slots: &[Slot<'_>], refusal: &Refusal) -> Option<usize> {
-        drafts(slots).position(|draft| {
-            refusal.reason == Reason::PermissionDenied
-                && draft.entry.postings.iter().any(|posting| self.books.reserved.contains(&posting.account))
+    fn denied(&self, slots: &[&mut Slot<'_>], refusal: &Refusal) -> Option<usize> {
+        let is_reserved = |draft: &Draft<'_>| {
+            draft.entry.postings.iter().any(|it| self.books.reserved.contains(&it.account))
+        };
+        slots.iter().position(|slot| {
+            refusal.reason == Reason::PermissionDenied && slot.draft().is_some_and(is_reserved)
         })
     }
 
-    /// A receipt without a seq says that somebody else has just taken the key. Its slot goes on waiting.
-    fn take_receipts(&mut self, slots: &mut [Slot<'_>], receipts: Vec<v1::Receipt>) -> bool {
-        let mut has_advanced = false;
-        for (slot, receipt) in slots.iter_mut().filter(|slot| slot.draft().is_some()).zip(receipts) {
-            let Some(draft) = slot.draft().filter(|_| receipt.seq > 0) else { continue };
-            let is_known = receipt.replayed && receipt.seq <= self.newest_seq;
-            self.guard.history.appended(receipt.seq, &draft.entry, draft.marks);
-            let v1::Receipt { seq, key, recorded_at_us, session, accounting_date, refused, .. } = receipt;
-            let stored =
-                v1::StoredEntry { seq, recorded_at_us, accounting_date, refused, ..Default::default() };
-            let verdict = Verdict::of_entry(&stored, draft.date);
-            let is_repeated = receipt.replayed && verdict.cause.is_none();
-            let remark = is_repeated.then(|| Remark::of_details(draft, &draft.entry)).flatten();
-            *slot = Slot::Decided(Outcome { verdict, key, session, is_known, remark });
-            has_advanced = true;
-        }
-        has_advanced
-    }
-
-    /// The journal has refused one entry for its UETR or RtrId. Its draft is a duplicate, or may repeat that.
-    async fn resolve_duplicate(&mut self, slots: &mut [Slot<'_>], refusal: Refusal) -> Result<bool, Failure> {
-        let seq = refusal.metadata.get("seq").and_then(|text| text.parse().ok());
-        // Only a draft that goes alone has further entries.
-        let drafts = slots.iter_mut().filter_map(Slot::draft_mut);
-        let draft = refusal.entry().and_then(|at| drafts.take(at + 1).last());
-        let Some((draft, seq)) = draft.zip(seq) else { return Err(Failure::refused(refusal)) };
-        let Some(first) = self.books.read(seq, seq).try_next().await? else { return Ok(false) };
-        draft.bar = judge_refusal(draft, &first);
-        if draft.bar.is_none() && !draft.it.uetr.is_empty() {
-            // Its claim also stands for the later entries of its request.
-            let date = BusinessDate::parse(&first.accounting_date);
-            let found = self.books.find(&[draft.it.uetr], (date, date), seq).await?;
-            draft.bar = found.entries.iter().find_map(|other| rejection(draft, other, kinship(draft, other)));
-        }
-        draft.repeats.push(seq);
-        self.guard.judge(slots).await?;
-        Ok(true)
-    }
-
-    /// Decides the slots whose keys are taken, or gives them the next suffix. Returns whether there was one.
-    async fn resolve_conflicts(
-        &self,
-        slots: &mut [Slot<'_>],
-        refusal: &Refusal,
-    ) -> Result<bool, ClientError> {
-        let holders = self.holders(slots, refusal).await?;
-        for slot in slots {
-            let Slot::Waiting(draft) = slot else { continue };
-            let Some(stored) = holders.get(&draft.entry.key) else { continue };
-            match by_holder(draft, stored) {
-                None if draft.attempt < LAST_ATTEMPT => draft.set_attempt(draft.attempt + 1),
-                outcome => *slot = Slot::Decided(outcome.unwrap_or(Cause::KeysUsedUp.into())),
+    /// A bank knows of its returns, so only what a program or an operator has undone is worth a remark.
+    async fn drop_remarks_on_returns(&self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+        let reversed = slots.iter_mut().filter_map(|slot| match &mut slot.state {
+            State::Decided(Outcome { remark: remark @ Some(_), .. }) => {
+                if let Some(Remark::Reversed(seq)) = *remark { Some((seq, remark)) } else { None }
+            }
+            _ => None,
+        });
+        let reversed = Vec::from_iter(reversed);
+        let last = self.books.by_seqs(reversed.iter().map(|(seq, _)| *seq)).await?;
+        for (seq, remark) in reversed {
+            if last.get(&seq).and_then(|stored| stored.entry.as_ref()).is_none_or(is_imported) {
+                *remark = None;
             }
         }
-        Ok(!holders.is_empty())
+        Ok(())
     }
+}
 
-    /// Entries that have keys of the slots. Those of one earlier file lie close together, and one read gets them all.
-    async fn holders(
-        &self,
-        slots: &[Slot<'_>],
-        refusal: &Refusal,
-    ) -> Result<HashMap<String, v1::StoredEntry>, ClientError> {
-        let number =
-            |name| refusal.metadata.get(name).and_then(|text: &String| text.parse().ok()).unwrap_or(1);
-        let (from_seq, count): (u64, u64) = (number("seq"), number("conflict_count"));
-        let mut keys = BTreeSet::from_iter(drafts(slots).map(|draft| draft.entry.key.clone()));
-        let to_seq = from_seq.saturating_add(count.saturating_sub(1).saturating_mul(READ_AHEAD));
-        let mut row = self.books.read(from_seq, to_seq);
-        let mut holders = HashMap::new();
-        while (holders.len() as u64) < count
-            && let Some(stored) = row.try_next().await?
-        {
-            if let Some(key) = stored.entry.as_ref().and_then(|entry| keys.take(entry.key.as_str())) {
-                holders.insert(key, detached(stored));
-            }
-        }
-        if (holders.len() as u64) < count {
-            let found = self.books.entries(keys).await?.into_iter();
-            holders.extend(found.filter_map(|stored| Some((stored.entry.as_ref()?.key.clone(), stored))));
-        }
-        Ok(holders)
-    }
+/// The slots from the first open one that can share a request.
+fn next_request<'s, 'a>(slots: &'s mut [Slot<'a>]) -> &'s mut [Slot<'a>] {
+    let start = slots.iter().position(Slot::is_open).unwrap_or(slots.len());
+    let slots = &mut slots[start..];
+    let goes_alone = |slot: &Slot<'_>| slot.draft().is_some_and(Draft::goes_alone);
+    let (mut keys, first) = (HashSet::with_capacity(slots.len()), slots.first());
+    let joins = |slot: &&Slot<'_>| {
+        !slot.is_open()
+            || !goes_alone(slot)
+                && first.is_some_and(|first| first.it.is_confirmed() == slot.it.is_confirmed())
+                && keys.insert((slot.stem.hash, slot.stem.origin.date))
+    };
+    let count = slots.iter().take_while(joins).count().max(1).min(slots.len());
+    &mut slots[..count]
 }
 
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use tercet_iso20022::message::{MessageType, Transaction};
+    use tercet_iso20022::message::Transaction;
     use tercet_proto::limits::{MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES};
 
-    use super::super::claims::CLAIM_BYTES;
     use super::super::entries::{PAYLOAD_BYTES, example_return};
     use super::super::input::{example, example_instruction};
-    use super::super::keys::Mark;
     use super::super::paid::Paid;
     use super::super::slots::MAX_DRAFTS;
     use super::*;
@@ -305,17 +386,29 @@ mod tests {
     }
 
     #[test]
-    fn a_request_ends_before_a_key_or_mark_that_it_has() {
-        let slot = |return_id, mark| {
-            let marks = [Some(Mark::of(&[mark])), None];
-            Slot::Waiting(Box::new(Draft { marks, ..draft("M", return_id) }))
-        };
-        let decided = || Slot::Decided(Cause::Fault.into());
-        assert_eq!(
-            distinct(&[slot("1", "a"), decided(), decided(), slot("2", "b"), slot("1", "c")], true),
-            4
-        );
-        assert_eq!(distinct(&[slot("1", "a"), slot("2", "b"), slot("3", "a")], true), 2);
+    fn a_request_ends_before_a_key_that_it_has_and_a_draft_that_goes_alone() {
+        // A digit is a return's id, `d` is decided, and `a` may repeat another entry.
+        for (slots, expected) in [("d1dd21", 4), ("12a3", 2), ("da1", 1), ("dd", 0)] {
+            let slot = |at| {
+                let draft = Draft {
+                    repeats: vec![1; usize::from(&slots[at..=at] == "a")],
+                    ..draft("M", &slots[at..=at])
+                };
+                let slot = Slot::new(draft.it);
+                let is_decided = &slots[at..=at] == "d";
+                let state = if is_decided {
+                    State::Decided(Cause::Fault.into())
+                } else {
+                    State::Drafted(Box::new(draft))
+                };
+                Slot { state, ..slot }
+            };
+            assert_eq!(
+                next_request(&mut Vec::from_iter((0..slots.len()).map(slot))).len(),
+                expected,
+                "{slots}"
+            );
+        }
     }
 
     #[test]
@@ -333,6 +426,5 @@ mod tests {
         // The other five references, with the tags and lengths of all fields.
         let each = entry.encoded_len() + 5 * (reference.len() + 3) + 16;
         assert!(MAX_DRAFTS * each + PAYLOAD_BYTES + MAX_PAYLOAD_BYTES + 100 < MAX_REQUEST_BYTES, "{each}");
-        const { assert!(MAX_DRAFTS * CLAIM_BYTES <= MAX_PAYLOAD_BYTES) };
     }
 }

@@ -1,30 +1,30 @@
-//! A draft on its way to the journal, and what has become of it.
+//! A transaction on its way to its answer.
 
 use tercet_proto::v1;
 
 use super::causes::Cause;
-use super::details::Details;
 use super::entries::Draft;
-use super::repetitions::Likeness;
+use super::input::Instruction;
+use super::keys::{Stem, attempt_key};
 use super::verdict::Verdict;
 
 /// The most entries of one request. Its payloads end with the one that reaches `PAYLOAD_BYTES`. Then the entries, their
 /// receipts and the entries that they link to fit a request.
 pub(super) const MAX_DRAFTS: usize = 2_000;
 
-/// What has become of a draft.
+/// What has become of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) verdict: Verdict,
     /// The key and the session of its entry. The key is empty if it has none.
     pub(super) key: String,
     pub(super) session: u32,
-    /// Whether that entry was in the journal before.
+    /// Whether the journal had its answer before.
     pub(super) is_known: bool,
     pub(super) remark: Option<Remark>,
 }
 
-/// What the user must know of a payment that is booked already, or that waits because it looks like one.
+/// What the user must know of a payment that is booked already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remark {
     /// By the entry with this seq.
@@ -33,38 +33,17 @@ pub(super) enum Remark {
     Announcement,
     /// Its elements name other banks than those of its entry.
     OtherBanks,
-    /// It waits, because it may repeat that entry.
-    Like(Likeness),
     /// It cannot be told whether it has the same customers.
     Uncompared,
 }
 
-impl Remark {
-    /// What has to be said of a payment that is taken for the one of a booked entry.
-    pub(super) fn of_details(draft: &Draft<'_>, entry: &v1::Entry) -> Option<Self> {
-        let is_open =
-            entry.link.is_none() && matches!(draft.own_details(entry), Details::Unknown | Details::Changed);
-        is_open.then_some(Self::Uncompared)
-    }
-}
-
 impl Outcome {
-    /// That of a draft whose entry the journal has.
-    pub(super) fn known(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Self {
-        let (key, postings) =
-            stored.entry.as_ref().map(|it| (it.key.as_str(), &it.postings[..])).unwrap_or_default();
-        let mut owners = [draft.it.debited_agent, draft.it.credited_agent].into_iter().zip(postings);
-        let remark = if stored.refused.is_some() || draft.entry.link.is_some() {
-            None
-        } else if draft.bar == Some(Cause::Announcement) {
-            Some(Remark::Announcement)
-        } else if owners.any(|(bank, posting)| !draft.it.part.rules.banks.owns(bank, &posting.account)) {
-            Some(Remark::OtherBanks)
-        } else {
-            stored.entry.as_ref().and_then(|entry| Remark::of_details(draft, entry))
-        };
-        let verdict = Verdict::of_entry(stored, draft.date);
-        Self { verdict, key: key.to_owned(), session: stored.session, is_known: true, remark }
+    /// The answer that an entry under a transaction's key gives.
+    pub(super) fn known(stored: &v1::StoredEntry) -> Self {
+        let (verdict, undone) = (Verdict::of_stored(stored), stored.undone.as_ref().map(|it| it.by_seq));
+        let key = stored.entry.as_ref().filter(|_| verdict.entry.is_some()).map(|it| it.key.clone());
+        let remark = undone.filter(|seq| *seq > 0).map(Remark::Reversed);
+        Self { verdict, key: key.unwrap_or_default(), session: stored.session, is_known: true, remark }
     }
 }
 
@@ -75,27 +54,42 @@ impl From<Cause> for Outcome {
     }
 }
 
-/// A draft on its way, and then its outcome.
+/// How far a transaction has got.
 #[derive(Debug)]
-pub(super) enum Slot<'a> {
-    Waiting(Box<Draft<'a>>),
+pub(super) enum State<'a> {
+    New,
+    Drafted(Box<Draft<'a>>),
+    /// It is not booked. If that is final, the journal has yet to record it.
+    Barred(Cause),
     Decided(Outcome),
 }
 
-pub(super) fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s Draft<'a>> {
-    slots.iter().filter_map(Slot::draft)
+/// See the module's description.
+#[derive(Debug)]
+pub(super) struct Slot<'a> {
+    pub(super) it: &'a Instruction<'a>,
+    /// The key under which its answer is to lie, and the attempt from 1.
+    pub(super) stem: Stem,
+    pub(super) attempt: usize,
+    /// The rejection that the operator has lifted. It stands unless the transaction gets an entry.
+    pub(super) lifted: Option<Box<Outcome>>,
+    pub(super) state: State<'a>,
 }
 
 impl<'a> Slot<'a> {
+    pub(super) fn new(it: &'a Instruction<'a>) -> Self {
+        Self { it, stem: Stem::of(it), attempt: 1, lifted: None, state: State::New }
+    }
+
+    pub(super) fn key(&self) -> String {
+        attempt_key(self.stem, self.attempt)
+    }
+
+    pub(super) const fn is_open(&self) -> bool {
+        !matches!(self.state, State::Decided(_))
+    }
+
     pub(super) fn draft(&self) -> Option<&Draft<'a>> {
-        if let Self::Waiting(draft) = self { Some(draft) } else { None }
-    }
-
-    pub(super) fn outcome(&mut self) -> Option<&mut Outcome> {
-        if let Self::Decided(outcome) = self { Some(outcome) } else { None }
-    }
-
-    pub(super) fn draft_mut(&mut self) -> Option<&mut Draft<'a>> {
-        if let Self::Waiting(draft) = self { Some(draft) } else { None }
+        if let State::Drafted(draft) = &self.state { Some(draft) } else { None }
     }
 }

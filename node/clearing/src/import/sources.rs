@@ -1,6 +1,6 @@
 //! Finds what the transaction of an entry has said: in its payload, or else in the files from which it was imported.
 //!
-//! Invariants: a text from a file has the entry's hash, also if it is a restored row, or without one is the only text with its references,
+//! Invariants: a text from a file has the entry's hash, or without one is the only text with its references,
 //! amount and bank; the files are read once, and only if they are needed; their index lies in a file without a name, and takes
 //! 4 MiB of memory.
 
@@ -14,15 +14,17 @@ use std::sync::Arc;
 use tercet_base::durable::{self, Access, OFlags};
 use tercet_iso20022::message::MessageType;
 use tercet_iso20022::table::Options;
+use tercet_ledger::identity::Origin;
 use tercet_proto::canonical::{Hash, sha256};
 use tercet_proto::v1;
 
 use super::Order;
 use super::books::currencies_of;
-use super::columns::Columns;
+use super::columns::without_progress;
 use super::files::{self, InputFile};
 use super::input::{Instruction, Rules};
-use super::keys::{Key, is_given, is_imported};
+use super::keys::{Key, Stem, is_given, is_imported, share_key};
+use super::legacy;
 use super::paid::Paid;
 use super::payload::Kept;
 use crate::Notice;
@@ -46,14 +48,12 @@ pub(crate) enum Details<'a> {
     Missing,
 }
 
-/// Chains of records in a file. A record is the place of the next one, its label, the lengths of a bank and of a text, and these two.
+/// Chains of records in a file. A record is the place of the next one, its label, the lengths of its names and of a text, and these two.
 struct Index {
     file: BufWriter<File>,
     /// The place of each chain's newest record, plus 1.
     heads: Vec<u64>,
     bytes: u64,
-    /// The other columns of the tables.
-    tables: Vec<Columns>,
 }
 
 impl Index {
@@ -62,12 +62,7 @@ impl Index {
     fn new(path: &Path) -> io::Result<Self> {
         let file = durable::open(path, Access::Private, OFlags::RDWR | OFlags::TRUNC)?;
         std::fs::remove_file(path)?;
-        Ok(Self {
-            file: BufWriter::with_capacity(1 << 18, file),
-            heads: vec![0; BUCKETS],
-            bytes: 0,
-            tables: Vec::new(),
-        })
+        Ok(Self { file: BufWriter::with_capacity(1 << 18, file), heads: vec![0; BUCKETS], bytes: 0 })
     }
 
     fn bucket(label: Key) -> usize {
@@ -75,16 +70,17 @@ impl Index {
         (usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c)) % BUCKETS
     }
 
-    fn insert(&mut self, label: Key, bank: &str, text: &str) -> io::Result<()> {
+    fn insert(&mut self, label: Key, names: &str, text: &str) -> io::Result<()> {
         let next = std::mem::replace(&mut self.heads[Self::bucket(label)], self.bytes + 1);
-        let [next, bank_bytes, text_bytes] =
-            [next, bank.len() as u64, text.len() as u64].map(u64::to_le_bytes);
-        self.bytes += (Self::HEAD_BYTES + bank.len() + text.len()) as u64;
-        let parts: [&[u8]; 6] = [&next, &bank_bytes, &text_bytes, &label.0, bank.as_bytes(), text.as_bytes()];
+        let [next, name_bytes, text_bytes] =
+            [next, names.len() as u64, text.len() as u64].map(u64::to_le_bytes);
+        self.bytes += (Self::HEAD_BYTES + names.len() + text.len()) as u64;
+        let parts: [&[u8]; 6] =
+            [&next, &name_bytes, &text_bytes, &label.0, names.as_bytes(), text.as_bytes()];
         parts.into_iter().try_for_each(|part| self.file.write_all(part))
     }
 
-    /// Passes on the bank and the text of each record with a label.
+    /// Passes on the names and the text of each record with a label.
     fn each(&self, label: Key, mut take: impl FnMut(&str, &str)) -> io::Result<()> {
         let (file, mut next) = (self.file.get_ref(), self.heads[Self::bucket(label)]);
         while let Some(at) = next.checked_sub(1) {
@@ -96,35 +92,35 @@ impl Index {
                 let length = |at| usize::try_from(number(at)).map_err(io::Error::other);
                 let mut bytes = vec![0; length(8)? + length(16)?];
                 file.read_exact_at(&mut bytes, at + Self::HEAD_BYTES as u64)?;
-                let (bank, text) = bytes.split_at(length(8)?);
-                take(&String::from_utf8_lossy(bank), &String::from_utf8_lossy(text));
+                let (names, text) = bytes.split_at(length(8)?);
+                take(&String::from_utf8_lossy(names), &String::from_utf8_lossy(text));
             }
         }
         Ok(())
     }
 }
 
-fn label_of_payment(key: Key, message_id: &str, end_to_end_id: &str, amount: i64) -> Key {
-    Key::of(&[&key.text(1), message_id, end_to_end_id, &amount.to_string()])
+fn label_of_payment([message_id, end_to_end_id, tx_id, uetr]: [&str; 4], amount: i64) -> Key {
+    Key::of(&[message_id, end_to_end_id, tx_id, uetr, &amount.to_string()])
 }
 
-/// A return's key depends on its payment's. So it is found by each of the payment's references that it names.
+/// A return is found by each of its payment's references that it names. One that names only a seq has its own key.
 fn labels_of_return(ids: [&str; 2], amount: i64, references: [&str; 3]) -> Vec<Key> {
     let label = |reference| Key::of(&[ids[0], ids[1], &amount.to_string(), reference]);
     references.into_iter().filter(|it| is_given(it)).map(label).collect()
 }
 
-/// The labels of a transaction, and the bank that its labels leave open.
-fn labels_of<'a>(it: &Instruction<'a>) -> Option<(Vec<Key>, &'a str)> {
-    let (amount, date, id) = (it.amount?.minor_units, it.date?, it.part.id.as_str());
+/// The labels of a transaction, and its names: the bank that its labels leave open, and after a NUL each key that it may have.
+fn labels_of(it: &Instruction<'_>) -> Option<(Vec<Key>, String)> {
+    let (amount, id, stem) = (it.amount?.minor_units, it.part.id.as_str(), Stem::of(it));
     if it.part.kind == MessageType::Pacs004 {
-        let references = [it.uetr, it.tx_id, it.end_to_end_id];
-        return Some((labels_of_return([id, it.return_id], amount, references), it.debited_agent));
+        let mut labels = labels_of_return([id, it.return_id], amount, [it.uetr, it.tx_id, it.end_to_end_id]);
+        labels.push(Key::of(&[&stem.to_string()]));
+        return Some((labels, format!("{}\0{stem}", it.debited_agent)));
     }
-    let mut payers = vec![it.debited_agent, it.addressed[0]];
-    payers.dedup();
-    let label = |payer| label_of_payment(Key::of_payment(it, payer, date), id, it.end_to_end_id, amount);
-    Some((payers.into_iter().map(label).collect(), it.credited_agent))
+    let names =
+        format!("{}\0{stem}\0{}\0{}", it.credited_agent, stem.undated(), legacy::payment_keys(it).join("\0"));
+    Some((vec![label_of_payment([id, it.end_to_end_id, it.tx_id, it.uetr], amount)], names))
 }
 
 /// The journal's payloads, and the files beside them.
@@ -156,7 +152,7 @@ impl<'h> Sources<'h> {
 
     /// Whether `next` is a further share of the imported return `first`.
     pub(crate) fn is_share_of(next: &v1::Entry, first: &v1::Entry) -> bool {
-        next.link.as_ref().is_some_and(|link| next.key == Key::of_share(&first.key, &link.key).text(1))
+        next.link.as_ref().is_some_and(|link| next.key == share_key(&first.key, &link.key))
     }
 
     /// The element of an imported entry, if the journal has it.
@@ -174,13 +170,8 @@ impl<'h> Sources<'h> {
     }
 
     /// The details of an entry. Those of a row are missing only if they are withheld, or if there are files and none has the row.
-    /// With `may_restore`, a row that has changed since its import is put back into the form that has the entry's hash.
-    pub(crate) fn details<'a>(
-        &mut self,
-        entry: &'a v1::Entry,
-        may_restore: bool,
-    ) -> Result<Details<'a>, Failure> {
-        let (Some((key, _)), Some(ids)) = (Key::parse(&entry.key), &entry.references) else {
+    pub(crate) fn details<'a>(&mut self, entry: &'a v1::Entry) -> Result<Details<'a>, Failure> {
+        let Some(ids) = entry.references.as_ref().filter(|_| is_imported(entry)) else {
             return Ok(Details::Foreign);
         };
         let is_row = ids.message_id.is_empty();
@@ -188,11 +179,13 @@ impl<'h> Sources<'h> {
             Kept::Element(text) => return Ok(Details::Element(text.into(), None)),
             Kept::Columns(text) => return Ok(Details::Columns(text.into())),
             Kept::Nothing if !is_row => return Ok(Details::Element("".into(), None)),
-            Kept::Nothing if !self.uses_files => return Ok(Details::Columns("".into())),
+            Kept::Nothing if !self.uses_files || Origin::of(&entry.key).is_some() => {
+                return Ok(Details::Columns("".into()));
+            }
             Kept::Nothing => (None, None),
             Kept::Withheld { kind, hash } => (kind, hash),
         };
-        let found = self.find(entry, (key, ids), hash, may_restore && is_row);
+        let found = self.find(entry, ids, hash);
         Ok(match found.map_err(|error| Failure::failed(format!("{}: {error}", self.scratch.display())))? {
             Some(text) if is_row => Details::Columns(text.into()),
             Some(text) => Details::Element(text.into(), kind),
@@ -203,9 +196,8 @@ impl<'h> Sources<'h> {
     fn find(
         &mut self,
         entry: &v1::Entry,
-        (key, ids): (Key, &v1::References),
+        ids: &v1::References,
         hash: Option<Hash>,
-        may_restore: bool,
     ) -> io::Result<Option<String>> {
         if !self.uses_files {
             return Ok(None);
@@ -213,28 +205,41 @@ impl<'h> Sources<'h> {
             self.index = Some(self.read()?);
         }
         let (Some(index), [debit, credit]) = (&self.index, &entry.postings[..]) else { return Ok(None) };
-        let (labels, account) = if entry.link.is_some() {
-            let references = [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id].map(String::as_str);
-            let labels = labels_of_return([&ids.message_id, &ids.instruction_id], debit.amount, references);
-            (labels, &debit.account)
-        } else {
-            (vec![label_of_payment(key, &ids.message_id, &ids.end_to_end_id, debit.amount)], &credit.account)
+        let stem = entry
+            .key
+            .rsplit_once(':')
+            .map(|(stem, _)| stem)
+            .filter(|it| it.contains(':'))
+            .unwrap_or(&entry.key);
+        let (is_old, is_return) = (Origin::of(stem).is_none(), entry.link.is_some());
+        let labels = match (is_return, is_old) {
+            (true, true) => {
+                let references = [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id].map(String::as_str);
+                labels_of_return([&ids.message_id, &ids.instruction_id], debit.amount, references)
+            }
+            (true, false) => vec![Key::of(&[stem])],
+            (false, _) => {
+                let ids = [&ids.message_id, &ids.end_to_end_id, &ids.transaction_id, &ids.uetr];
+                vec![label_of_payment(ids.map(String::as_str), debit.amount)]
+            }
         };
+        let account = if is_return { &debit.account } else { &credit.account };
         let (mut found, mut is_open) = (None::<String>, false);
-        let mut changed_rows = Vec::new();
         for label in labels {
-            index.each(label, |bank, text| {
-                let is_ours = || bank.is_empty() || self.rules.banks.owns(bank, account);
+            index.each(label, |names, text| {
+                let (bank, keys) = names.split_once('\0').unwrap_or_default();
+                // Releases up to 0.5.0 have kept a row's status, too.
+                let is_stripped = !is_old && ids.message_id.is_empty();
+                let stripped = is_stripped.then(|| without_progress(text, self.rules.order.status_column()));
+                let text = stripped.as_deref().unwrap_or(text);
+                let is_ours = || {
+                    (is_return && is_old || keys.split('\0').any(|key| key == stem))
+                        && (!is_old || bank.is_empty() || self.rules.banks.may_have_used(bank, account))
+                };
                 if hash.map_or_else(is_ours, |hash| hash == sha256(text.as_bytes())) {
                     is_open |= found.get_or_insert_with(|| text.to_owned()) != text;
-                } else if may_restore {
-                    changed_rows.push(text.to_owned());
                 }
             })?;
-        }
-        if let (None, Some(hash)) = (&found, hash) {
-            let restore = |row: &String| index.tables.iter().find_map(|columns| columns.restore(row, &hash));
-            found = changed_rows.iter().find_map(restore);
         }
         Ok(found.filter(|_| !is_open))
     }
@@ -248,10 +253,10 @@ impl<'h> Sources<'h> {
                     &format!("{} is passed over: {}", part.file.shown(), reason.sentence),
                 );
             } else if part.kind.moves_money() {
-                index.tables.extend(part.columns().filter(|it| !index.tables.contains(it)).cloned());
                 for it in part.transactions().filter(|it| it.fault.is_none()) {
-                    let Some((labels, bank)) = labels_of(&it) else { continue };
-                    labels.into_iter().try_for_each(|label| index.insert(label, bank, it.xml))?;
+                    let Some((labels, names)) = labels_of(&it) else { continue };
+                    let text = if part.is_table() { it.others } else { it.xml };
+                    labels.into_iter().try_for_each(|label| index.insert(label, &names, text))?;
                 }
             }
         }

@@ -24,7 +24,7 @@ enum PayloadArg {
     Full,
     /// Only the SHA-256 of that: `tercet deliver` then needs the original files
     Hash,
-    /// Not even the hash: `tercet deliver` needs the original files, and cannot tell if they were changed
+    /// Nothing but the key: `tercet deliver` needs the original files, and cannot tell if a message was changed
     None,
 }
 
@@ -41,7 +41,7 @@ Reads pacs.008, pacs.009 and pacs.004, and CSV or xlsx with the columns id, date
 order of the files, and returns after all payments. A refused file does not stop the others.
 
 Importing the same files again is safe: nothing in them is booked twice, and they get their first answers. A payment with a future date or an
-unknown bank, or a return without its payment, is pending (PDNG): a later import may book it.
+unknown bank, one that may repeat another, or a return without its payment, is pending (PDNG): a later import may book it.
 
 An import needs --sender or --any-sender. It prints the commands that declare unknown banks. A CSV file is held back until NAME.done lies
 beside it, and so is a workbook with hidden cells, unread payments or stale formulas. --anyway=DOUBT books such a file, if it is named as a
@@ -74,16 +74,22 @@ pub(crate) struct ImportArgs {
     /// Books messages whose header says that they are tests
     #[arg(long)]
     allow_test: bool,
-    /// What the journal keeps of each transaction, for good [default: all of a message's, and of a row the columns that are read and a hash of the others]
+    /// What the journal keeps of each transaction, for good [default: full]
     #[arg(long, value_enum, value_name = "WHAT")]
     payload: Option<PayloadArg>,
     /// Takes a changed transaction for the booked payment, if import cannot tell whether its customers have changed. Without it, such a
     /// transaction is pending
     #[arg(long)]
     assume_same_customers: bool,
-    /// Books a transaction that cannot be told from a repetition: the one that the report names so, or all of a file. May be given several times
+    /// Books what may repeat a booked transaction: the one that the report names so, or all of a file. May be given several times
     #[arg(long, value_name = "FILE[#POSITION[@DIGEST]]")]
     not_repeated: Vec<String>,
+    /// Rejects for good what has no final answer yet: one transaction, or all of a file. May be given several times
+    #[arg(long, value_name = "FILE[#POSITION[@DIGEST]]")]
+    reject: Vec<String>,
+    /// CSV, xlsx: a further status that asks for the payment. A row with an unknown one is pending. May be given several times
+    #[arg(long, value_name = "WORD")]
+    pay_status: Vec<String>,
     #[command(flatten)]
     anyway: AnywayArgs,
     /// Only reads the files and shows what they hold; needs no cluster, and writes no answers
@@ -126,6 +132,8 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
         overrides: args.anyway.given()?,
         assumes_same_customers: args.assume_same_customers,
         not_repeated,
+        rejected: args.reject,
+        pay_statuses: args.pay_status,
         answers,
         envelope,
         table,

@@ -81,10 +81,6 @@ impl Others {
         self.names.iter().filter(|(at, _)| !self.used.contains(at)).map(|(_, name)| name.as_str())
     }
 
-    pub(super) fn objects(&self) -> impl DoubleEndedIterator<Item = &str> {
-        (0..self.ends.len()).map(|at| self.object(at))
-    }
-
     pub(super) fn of(&self, line: u32) -> &str {
         self.ends.binary_search_by_key(&line, |(line, _)| *line).map_or("", |at| self.object(at))
     }

@@ -148,11 +148,6 @@ impl Payments {
         self.table.others.iter().flat_map(|others| others.headers())
     }
 
-    /// [`Payments::others`] of each line that has such cells, beginning with the last.
-    pub fn others_from_end(&self) -> impl Iterator<Item = &str> {
-        self.table.others.iter().flat_map(|others| others.objects().rev())
-    }
-
     /// The payments in the file's order.
     pub fn iter(&self) -> impl Iterator<Item = Payment<'_>> + Send {
         // After the check, only a total is no payment.

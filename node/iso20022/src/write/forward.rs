@@ -27,6 +27,9 @@ use crate::message::{MessageType, minor_units};
 /// What the payment's element tells the bank that gets it back.
 const PARTIES: [&str; 6] = ["Dbtr", "DbtrAcct", "DbtrAgt", "CdtrAgt", "Cdtr", "CdtrAcct"];
 
+/// A payment without TxId and UETR is delivered with this and its seq as its TxId.
+pub const MADE_TX_ID: &str = "TERCET-";
+
 /// Whose money it is.
 const CUSTOMERS: [&str; 6] = ["UltmtDbtr", "Dbtr", "DbtrAcct", "Cdtr", "CdtrAcct", "UltmtCdtr"];
 
@@ -205,7 +208,7 @@ impl<'a> Booked<'a> {
         if kind != MessageType::Pacs004 {
             let ids = element.child_mut("PmtId");
             if !ids.has("TxId") && !ids.has("UETR") {
-                ids.set(Element::leaf("TxId", format!("TERCET-{}", self.seq)));
+                ids.set(Element::leaf("TxId", format!("{MADE_TX_ID}{}", self.seq)));
             }
         }
     }

@@ -1,0 +1,142 @@
+//! Finds the final answers that the journal has. They are replayed before any rule runs.
+//!
+//! Invariants: an answer depends on no alias, limit or flag of today; a sender that could never debit a bank learns nothing of its
+//! payments, and uses up none of its keys; only the operator lifts a rejection, and never one for which the journal has refused an entry.
+
+use tercet_iso20022::message::MessageType;
+use tercet_ledger::identity::Origin;
+use tercet_proto::client::ClientError;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+use tercet_storage::mutants::Mutant;
+
+use super::books::{Attempts, Books};
+use super::causes::Cause;
+use super::columns::without_progress;
+use super::details::{Details, compare};
+use super::input::Instruction;
+use super::keys::{LAST_ATTEMPT, Stem, is_given};
+use super::legacy::{self, Earlier};
+use super::slots::{Outcome, Remark, Slot, State};
+use super::verdict::stored_date;
+
+/// The keys under which a transaction's answer may lie.
+struct Places {
+    stem: Stem,
+    /// Its own key, and the one that it had before its status column was named.
+    dated: Vec<String>,
+    /// Those of a row whose file has no date, when it came for the first time.
+    undated: Vec<String>,
+    /// That of the NOTE which says that this sender must not send it.
+    refused: String,
+    /// Those of releases up to 0.5.0.
+    old: Vec<String>,
+}
+
+impl Places {
+    fn of(slot: &Slot<'_>) -> Self {
+        let (it, order) = (slot.it, &slot.it.part.rules.order);
+        let stem = Stem { origin: Origin { date: it.written_date, ..slot.stem.origin }, ..slot.stem };
+        let has_named_status = it.part.is_table() && order.status_column().is_some();
+        let unnamed = has_named_status.then(|| Stem::with_details(it, &without_progress(it.others, None)));
+        let stems = || [stem].into_iter().chain(unnamed);
+        let stem_of_sender = if it.is_undated() { stem.undated() } else { stem };
+        Self {
+            stem,
+            dated: stems().map(|stem| stem.to_string()).collect(),
+            undated: stems().filter(|_| it.is_undated()).map(|stem| stem.undated().to_string()).collect(),
+            refused: stem_of_sender.refused_for(order.sender.as_deref()),
+            old: if it.part.kind == MessageType::Pacs004 { Vec::new() } else { legacy::payment_keys(it) },
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &String> {
+        self.dated.iter().chain(&self.undated).chain(&self.old).chain([&self.refused])
+    }
+}
+
+/// Decides the open slots that have their answer, and gives the others their keys.
+pub(super) async fn recall(books: &Books<'_>, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+    let open =
+        Vec::from_iter(slots.iter_mut().filter(|slot| slot.is_open()).map(|slot| (Places::of(slot), slot)));
+    let found = books.attempts(open.iter().flat_map(|(places, _)| places.all())).await?;
+    for (places, slot) in open {
+        if let Some(state) = decide(slot, &places, &found) {
+            slot.state = state;
+        }
+    }
+    Ok(())
+}
+
+fn is_note(stored: &v1::StoredEntry) -> bool {
+    stored.entry.as_ref().is_none_or(|entry| entry.kind() == Kind::Note)
+}
+
+/// Whether the sender may learn this answer. A former delegate keeps its answers.
+pub(super) fn may_learn(it: &Instruction<'_>, stored: &v1::StoredEntry) -> bool {
+    let rules = &it.part.rules;
+    match stored.entry.as_ref().and_then(|entry| entry.postings.first()) {
+        Some(debit) if !rules.is_stranger_to(&rules.banks.owner(&debit.account)) => true,
+        Some(_) if it.debited_agent.is_empty() => false,
+        _ => it.debited_agent.is_empty() || !rules.is_stranger_to(it.debited_agent),
+    }
+}
+
+/// The state of a transaction that has this answer.
+pub(super) fn answered<'a>(it: &Instruction<'_>, stored: &v1::StoredEntry, outcome: Outcome) -> State<'a> {
+    if may_learn(it, stored) { State::Decided(outcome) } else { State::Barred(Cause::OtherSender) }
+}
+
+/// The answer to a payment that has the key of a booked entry. A message's key does not have its customers.
+pub(super) fn outcome_by(details: Details, it: &Instruction<'_>, stored: &v1::StoredEntry) -> Outcome {
+    match details {
+        Details::Same => Outcome::known(stored),
+        Details::Different => Cause::OtherCustomers.into(),
+        Details::Changed if !it.part.rules.order.assumes_same_customers => Cause::ChangedMessage.into(),
+        Details::Changed | Details::Unknown => {
+            Outcome { remark: Some(Remark::Uncompared), ..Outcome::known(stored) }
+        }
+    }
+}
+
+/// None: its state stays.
+fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<State<'a>> {
+    let it = slot.it;
+    let under = |keys: &[String]| {
+        keys.iter().map(|key| found.of(key)).find(|all| !all.is_empty()).unwrap_or_default()
+    };
+    let (mut own, mut bar) = (under(&places.dated), None);
+    slot.stem = places.stem;
+    if own.is_empty() && it.is_undated() {
+        // On another date the same row may be meant again. Only a UETR shows that it is not.
+        match under(&places.undated) {
+            [first, ..] if stored_date(first) != it.date && !is_given(it.uetr) => {
+                bar = (!it.is_confirmed()).then_some(Cause::MayRepeat(first.seq));
+            }
+            all => (own, slot.stem) = (all, places.stem.undated()),
+        }
+    }
+    if let Some(booked) = own.iter().find(|stored| stored.refused.is_none() && !is_note(stored)) {
+        let entry = booked.entry.as_ref().filter(|entry| !it.part.is_table() && entry.link.is_none());
+        let details = entry.map_or(Details::Same, |entry| compare(it, entry));
+        return Some(answered(it, booked, outcome_by(details, it, booked)));
+    }
+    match legacy::earlier(it, places.old.iter().flat_map(|key| found.of(key))) {
+        Some(Earlier::Answer(stored, outcome)) => return Some(answered(it, stored, outcome)),
+        Some(Earlier::Obstacle(cause)) => bar = bar.or(Some(cause)),
+        None => {}
+    }
+    if let Some(last) = own.last().filter(|_| !Mutant::RejectionForgotten.is_planted()) {
+        if !(is_note(last) && it.is_confirmed_by_name() && own.len() < LAST_ATTEMPT) {
+            return Some(answered(it, last, Outcome::known(last)));
+        }
+        (slot.attempt, slot.lifted) =
+            (own.len() + 1, may_learn(it, last).then(|| Box::new(Outcome::known(last))));
+    }
+    if !found.of(&places.refused).is_empty()
+        && (!it.is_confirmed() || it.objection == Some(Cause::OtherSender))
+    {
+        return Some(State::Decided(Outcome { is_known: true, ..Cause::OtherSender.into() }));
+    }
+    bar.filter(|_| it.objection.is_none()).map(State::Barred)
+}
