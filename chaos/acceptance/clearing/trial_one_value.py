@@ -74,6 +74,8 @@ def one_date(node, dir):
     answers = j.files("answers")
     imported(j, "inbox", code=6)
     assert (j.files("answers"), j.paid()) == (answers, 10)
+    rewritten = j.save("rows.csv", f"id,date,from,to,amount,currency\nR0,{times[1]},{A},{B},3,CNY\n")
+    assert (statuses(imported(j, rewritten, *ZONE)), j.paid()) == (["ACSP"], 10)
 
     def entry(at):
         booked = wrap("Amt Ccy='CNY'", 1 + at) + "<CdtDbtInd>CRDT</CdtDbtInd><Sts>BOOK</Sts>" + wrap("BookgDt/DtTm", times[at])

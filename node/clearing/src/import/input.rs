@@ -131,6 +131,12 @@ impl<'a> Instruction<'a> {
         }
     }
 
+    /// The date in its key. A message is read also without a zone, and must find its answer then. A row is not, and has no `MsgId` that
+    /// would tell two business dates apart which are written alike.
+    pub(super) fn key_date(&self) -> Option<BusinessDate> {
+        if self.part.is_table() { self.date } else { self.written_date }
+    }
+
     /// Whether it is a row whose date the operator has given.
     pub(super) fn is_undated(&self) -> bool {
         self.part.is_table()

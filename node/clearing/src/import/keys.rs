@@ -93,7 +93,7 @@ impl Stem {
             MessageType::Pacs009 => Form::Transfer,
             _ => Form::Customer,
         };
-        let origin = Origin { form, date: it.written_date, sender: digest(&bank_name(it.addressed[0])) };
+        let origin = Origin { form, date: it.key_date(), sender: digest(&bank_name(it.addressed[0])) };
         Self { origin, hash: Key::of_transaction(it, details) }
     }
 

@@ -36,7 +36,7 @@ struct Places {
 impl Places {
     fn of(slot: &Slot<'_>) -> Self {
         let (it, order) = (slot.it, &slot.it.part.rules.order);
-        let stem = Stem { origin: Origin { date: it.written_date, ..slot.stem.origin }, ..slot.stem };
+        let stem = Stem { origin: Origin { date: it.key_date(), ..slot.stem.origin }, ..slot.stem };
         let has_named_status = it.part.is_table() && order.status_column().is_some();
         let unnamed = has_named_status.then(|| Stem::with_details(it, &without_progress(it.others, None)));
         let stems = || [stem].into_iter().chain(unnamed);

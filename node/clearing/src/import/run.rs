@@ -156,7 +156,7 @@ impl Run<'_, '_> {
                 let slot = Slot::new(it);
                 let cause = match &it.fault {
                     Some(fault) if fault.code != FaultCode::NoCurrency => Cause::Fault,
-                    _ if !seen[*at].insert((slot.stem.hash, it.written_date)) => Cause::Repeated,
+                    _ if !seen[*at].insert((slot.stem.hash, it.key_date())) => Cause::Repeated,
                     _ => return slot,
                 };
                 Slot { state: State::Decided(cause.into()), ..slot }
