@@ -310,15 +310,15 @@ mod tests {
         let accounts: HashSet<_> = banks.accounts_of("1002").collect();
         assert_eq!(accounts, ["a-old", "a-1", "a-2", "1001"].into());
         assert!(banks.declared().any(|name| name == "1002"));
-        // Whether it is its participant's own name, an undeclared branch, and of a participant with aliases.
+        // Whether it is its participant's own name, and an undeclared branch.
         for (bank, expected) in [
-            ("AAAACNBJXXX", [true, false, true]),
-            ("AAAACNBJ001", [true, false, false]),
-            ("AAAACNBJ002", [false, true, true]),
-            ("1001", [false, false, true]),
-            ("ZZZZCNBJ001", [true, false, false]),
+            ("AAAACNBJXXX", [true, false]),
+            ("AAAACNBJ001", [true, false]),
+            ("AAAACNBJ002", [false, true]),
+            ("1001", [false, false]),
+            ("ZZZZCNBJ001", [true, false]),
         ] {
-            let found = [banks.is_own_name(bank), banks.is_undeclared_branch(bank), banks.has_aliases(bank)];
+            let found = [banks.is_own_name(bank), banks.is_undeclared_branch(bank)];
             assert_eq!(found, expected, "{bank}");
         }
     }

@@ -44,6 +44,13 @@ pub(super) fn compare(it: &Instruction<'_>, entry: &v1::Entry) -> Details {
 
 /// Whether an entry has the references, the amount and the payee of a payment. The payee may have got another account since.
 pub(super) fn has_terms_of(it: &Instruction<'_>, entry: &v1::Entry) -> bool {
+    let is_paid = |bank: &&str| {
+        entry.postings.last().is_some_and(|credit| it.part.rules.banks.may_have_used(bank, &credit.account))
+    };
+    has_references_and_amount_of(it, entry) && [it.credited_agent, it.addressed[1]].iter().any(is_paid)
+}
+
+pub(super) fn has_references_and_amount_of(it: &Instruction<'_>, entry: &v1::Entry) -> bool {
     let (Some(ids), [_, credit], Some(amount)) = (&entry.references, &entry.postings[..], it.amount) else {
         return false;
     };
@@ -55,9 +62,6 @@ pub(super) fn has_terms_of(it: &Instruction<'_>, entry: &v1::Entry) -> bool {
         .zip(theirs)
         .all(|(ours, theirs)| ours == theirs || misread(ours).is_some_and(|it| it == *theirs))
         && (credit.amount, credit.currency.as_bytes()) == (amount.minor_units, &amount.currency.code[..])
-        && [it.credited_agent, it.addressed[1]]
-            .iter()
-            .any(|bank| it.part.rules.banks.may_have_used(bank, &credit.account))
 }
 
 fn of_elements(ours: &str, theirs: &str) -> Details {

@@ -13,7 +13,7 @@ use tercet_storage::mutants::Mutant;
 use super::books::{Attempts, Books};
 use super::causes::Cause;
 use super::columns::without_progress;
-use super::details::{Details, compare};
+use super::details::{Details, compare, has_references_and_amount_of};
 use super::input::Instruction;
 use super::keys::{LAST_ATTEMPT, Stem, is_given};
 use super::legacy::{self, Earlier};
@@ -117,8 +117,12 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
         }
     }
     if let Some(booked) = own.iter().find(|stored| stored.refused.is_none() && !is_note(stored)) {
-        let entry = booked.entry.as_ref().filter(|entry| !it.part.is_table() && entry.link.is_none());
-        let details = entry.map_or(Details::Same, |entry| compare(it, entry));
+        let details = match booked.entry.as_ref().filter(|_| it.part.kind != MessageType::Pacs004) {
+            // Any writer can take a key.
+            Some(entry) if !has_references_and_amount_of(it, entry) => Details::Different,
+            Some(entry) if !it.part.is_table() => compare(it, entry),
+            _ => Details::Same,
+        };
         return Some(answered(it, booked, outcome_by(details, it, booked)));
     }
     match legacy::earlier(it, places.old.iter().flat_map(|key| found.of(key))) {

@@ -3,6 +3,7 @@
 mod accounts;
 mod apply;
 mod balance_log;
+mod claims;
 mod clearing_rules;
 mod conversion;
 mod day_files;
