@@ -1,6 +1,7 @@
 //! `tercet find`: entries by UETR, end-to-end id, transaction id or key.
 //!
-//! Invariant: every answer names the dates that were searched, and the references that no entry has.
+//! Invariant: every answer names the dates that were searched, and the references that no entry has. Without dates, a UETR that a bank has
+//! paid is never missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use tercet_clearing::holds::{booked_as, fate_of, linked_key, linking_to};
 use tercet_clearing::participants::Banks;
 use tercet_ledger::payment::Purpose;
 use tercet_proto::client::{Client, ClientError, Found, Progress};
-use tercet_proto::limits::{MAX_FIND_REFERENCES, UETR_BYTES};
+use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES, UETR_BYTES};
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -49,7 +50,7 @@ pub(crate) struct FindArgs {
     /// Up to 1,000 references
     #[arg(value_name = "REFERENCE", required = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     references: Vec<String>,
-    /// The first date; without it the last 30 business dates are searched
+    /// The first date; without it the last 30 business dates are searched, and the date of each UETR
     #[arg(long, value_name = "YYYY-MM-DD", value_parser = parse_date)]
     from: Option<String>,
     /// The last date; without it the journal's business date
@@ -80,7 +81,14 @@ pub(crate) async fn find(args: FindArgs) -> Result<(), Failure> {
         let (journal, references) = (args.journal.clone(), references.to_vec());
         let request =
             v1::FindEntriesRequest { journal, references, from_date, to_date, ..Default::default() };
-        let found = Box::pin(search(&client, request, &progress(args.json))).await?;
+        let mut found = Box::pin(search(&client, request.clone(), &progress(args.json))).await?;
+        if args.from.is_none() && args.to.is_none() {
+            for date in earlier_dates(&client, &request, &found.period).await? {
+                let earlier =
+                    v1::FindEntriesRequest { from_date: date.clone(), to_date: date, ..request.clone() };
+                found.entries.extend(Box::pin(search(&client, earlier, &progress(args.json))).await?.entries);
+            }
+        }
         period.get_or_insert(found.period);
         entries.extend(found.entries.into_iter().map(|stored| (stored.seq, stored)));
     }
@@ -101,8 +109,31 @@ pub(crate) async fn find(args: FindArgs) -> Result<(), Failure> {
     for (seq, fate) in found.entries.iter().filter_map(|stored| Some((stored.seq, stored.fate.as_ref()?))) {
         print(&format!("the hold with seq {seq} is {}", describe_fate(fate)))?;
     }
+    let is_earlier =
+        |stored: &v1::StoredEntry| args.from.is_none() && date_of(stored) < found.period.from_date.as_str();
+    let searched =
+        if found.entries.iter().any(is_earlier) { format!("{searched}, or before") } else { searched };
     print(&format!("{} found in {searched}", counted(found.entries.len() as u64, "entry", "entries")))?;
     missing.iter().try_for_each(|reference| print(&format!("no entry has {}", quote(reference))))
+}
+
+/// The dates before a period on which a bank has paid one of the references as a UETR.
+async fn earlier_dates(
+    client: &Client,
+    request: &v1::FindEntriesRequest,
+    period: &v1::Period,
+) -> Result<BTreeSet<String>, ClientError> {
+    let references = Vec::from_iter(request.references.iter().filter(|it| is_uuid(it)).cloned());
+    if references.is_empty() || period.dates.len() < DEFAULT_FIND_DATES {
+        return Ok(BTreeSet::new());
+    }
+    let by_name = v1::FindEntriesRequest { references, by_name: true, ..request.clone() };
+    let found = client.find_entries(&by_name, &|_| {}).await?.entries;
+    Ok(found
+        .iter()
+        .map(|stored| date_of(stored).to_owned())
+        .filter(|date| *date < period.from_date)
+        .collect())
 }
 
 /// The entries with the references, and those that belong to a held payment with them. They are in no order, and may repeat.
@@ -164,11 +195,13 @@ fn keys_of<'a>(entries: impl IntoIterator<Item = &'a v1::StoredEntry>, kind: Kin
     entries.into_iter().filter_map(|stored| Some(booked_as(stored, kind)?.key.clone())).collect()
 }
 
+fn is_uuid(reference: &str) -> bool {
+    reference.len() == UETR_BYTES && reference.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit())
+}
+
 /// A UETR is stored in lower case, and other systems show it in capitals.
 fn spellings(reference: &str) -> impl Iterator<Item = String> {
-    let is_uuid =
-        reference.len() == UETR_BYTES && reference.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit());
-    std::iter::once(reference.to_owned()).chain(is_uuid.then(|| reference.to_ascii_lowercase()))
+    std::iter::once(reference.to_owned()).chain(is_uuid(reference).then(|| reference.to_ascii_lowercase()))
 }
 
 fn missing<'a>(references: &'a [String], found: &[v1::StoredEntry]) -> Vec<&'a String> {
