@@ -80,8 +80,7 @@ def trial(dir):
 
         j.tercet("reverse", "--key", lines["T2"]["salvage"]["outcomes"]["now"]["key"])
         out, words = j.tercet("append", "--file", "salvaged.ndjson", "--receipts", "first-receipts.ndjson", code=6)
-        # The three that are new, and the note by which import has claimed the return.
-        assert "4 appended" in out and "3 conflict" in words, (out, words)
+        assert "3 appended" in out and "3 conflict" in words, (out, words)
         assert_shown("append --file approved.ndjson", words + out)
         # Lines that were written before the refusals do not stop at them either.
         out, words = j.tercet("append", "--file", "-", stdin=stale, code=6)

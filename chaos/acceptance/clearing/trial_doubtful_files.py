@@ -85,24 +85,14 @@ def foreign_header(node, dir):
     assert not j.tercet("import", "inbox")[1] and j.paid() == 100
 
 
-def other_customers(node, dir):
-    """A row for another customer is a duplicate where the journal can tell, and is named where it cannot."""
-    for kept, can_tell in (("full", True), ("hash", True), ("none", False), (None, True)):
-        j, flags = Inbox(node, dir, f"rows-{kept or 'default'}"), ["--payload", kept] * bool(kept)
-        morning, noon = (j.save(f"{payee}.csv", f"{HEADER}1,{DAY},{A},{B},CNY,100,{payee}\n") for payee in ("Freight", "Bakery"))
-        assert not j.tercet("import", morning, *flags)[1]
-        assert ("AM05" if can_tell else "too little") in j.tercet("import", noon, *flags, code=6 * can_tell)[1]
-        assert bool(j.tercet("import", morning)[1]) != can_tell and j.paid() == 100
-
-
 def likely_repetitions(node, dir):
     """They wait for the operator's word, also if they come in one import. Once they are booked, a timer needs none."""
     j, ids = Inbox(node, dir, "likely"), wrap("InstrId", "I") + wrap("EndToEndId", "E")
     created = [wrap("CreDtTm", f"{day}T09:00:00") for day in (DAY, NEXT_DAY)]
     firsts = [j.payment("a", ids), j.payment("c", wrap("TxId", "T"), date=created[0], message_id="M")]
-    seconds = [j.payment("b", ids), j.payment("d", wrap("TxId", "T"), date=created[1], message_id="M")]
-    assert j.tercet("import", "inbox", "--check", code=2)[1].count("may repeat") == 2
-    assert "InstrId" in j.tercet("import", *firsts, seconds[0], code=6)[1] and j.paid() == 200
+    second = j.payment("b", ids)
+    j.payment("d", wrap("TxId", "T"), date=created[1], message_id="M")
+    assert "may repeat seq" in j.tercet("import", *firsts, second, code=6)[1] and j.paid() == 200
     j.cut()
     said = j.tercet("import", "inbox", code=6)[1]
     assert said.count("may repeat seq") == 2 and "2 pending" in said and j.paid() == 200, said
@@ -111,31 +101,25 @@ def likely_repetitions(node, dir):
 
 
 def true_payments(node, dir):
-    """They are booked, unless version 0.3.0 may have refused them. What cannot be told from a repetition takes the operator's word."""
-    for was_strict in (False, True):
-        j, same_id = Inbox(node, dir, f"true-{was_strict:d}"), wrap("TxId", "1")
-        if was_strict:
-            j.append({"kind": "NOTE", "key": f"import-claim-{DAY}-0", "references": {"transactionId": f"import-claim-{DAY}"}})
-        j.tercet("import", j.payment("first", same_id + wrap("UETR", UETRS[0])), j.give_back("return-1", UETRS[0], 10))
-        doubtful = [j.payment("same-sum", same_id, payer=f"{A}002"), j.give_back("return-2", UETRS[0], 10)]
-        doubtful.append(j.payment("new-uetr", same_id + wrap("UETR", UETRS[2])))
-        true = [
-            j.payment("branch", same_id, payer=f"{A}001", amount=7),
-            j.payment("own-uetr", same_id + wrap("UETR", UETRS[1]), amount=101),
-            j.payment("till", wrap("TxId", "2"), wrap("SttlmTmReq/TillTm", "15:00:00Z")),
-        ]
-        refused = doubtful + true * was_strict
-        for _ in range(2):
-            said = j.tercet("import", "inbox", "--answers", "answers", code=6)[1]
-            assert said.count("--not-repeated") == len(refused) and j.paid() == 90 + 208 * (not was_strict), said
-        advised = [f"--not-repeated={name}" for name in re.findall("--not-repeated '(.*?)'", said)]
-        j.tercet("import", "inbox", *advised)
-        j.tercet("import", "inbox", "--answers", "answers")
-        assert j.paid() == 90 + 208 + 190
-        for answer in j.files("answers").values():
-            document(answer, "pacs.002.001.10")
-        (j.dir / j.give_back("return-3", UETRS[0], 10)).replace(j.dir / doubtful[1])
-        assert "AM05" in j.tercet("import", "inbox", *advised, code=6)[1], "the operator's word is about one transaction"
+    """They are booked. What cannot be told from a repetition takes the operator's word."""
+    j, same_id = Inbox(node, dir, "true"), wrap("TxId", "1")
+    j.tercet("import", j.payment("first", same_id + wrap("UETR", UETRS[0])), j.give_back("return-1", UETRS[0], 10))
+    doubtful = [j.payment("same-sum", same_id, payer=f"{A}002"), j.give_back("return-2", UETRS[0], 10)]
+    doubtful.append(j.payment("new-uetr", same_id + wrap("UETR", UETRS[2])))
+    j.payment("branch", same_id, payer=f"{A}001", amount=7)
+    j.payment("own-uetr", same_id + wrap("UETR", UETRS[1]), amount=101)
+    j.payment("till", wrap("TxId", "2"), wrap("SttlmTmReq/TillTm", "15:00:00Z"))
+    for _ in range(2):
+        said = j.tercet("import", "inbox", "--answers", "answers", code=6)[1]
+        assert said.count("--not-repeated") == len(doubtful) and j.paid() == 90 + 208, said
+    advised = [f"--not-repeated={name}" for name in re.findall("--not-repeated '(.*?)'", said)]
+    j.tercet("import", "inbox", *advised)
+    j.tercet("import", "inbox", "--answers", "answers")
+    assert j.paid() == 90 + 208 + 190
+    for answer in j.files("answers").values():
+        document(answer, "pacs.002.001.10")
+    (j.dir / j.give_back("return-3", UETRS[0], 10)).replace(j.dir / doubtful[1])
+    assert "1 pending" in j.tercet("import", "inbox", *advised, code=6)[1], "the operator's word is about one transaction"
 
 
 def programs_payments(node, dir):
@@ -226,7 +210,7 @@ def settlement(node, dir):
 
 
 STORIES = (
-    uploads, first_steps, stale_workbook, foreign_header, other_customers, likely_repetitions, true_payments,
+    uploads, first_steps, stale_workbook, foreign_header, likely_repetitions, true_payments,
     programs_payments, unmarked_fee, outboxes, wallets, settlement,
 )
 

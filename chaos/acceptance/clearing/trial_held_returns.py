@@ -12,6 +12,7 @@ from kit.recovery import Clerk
 from kit.settlement import pay
 
 BY_UETR = wrap("OrgnlUETR", UETRS["parts"])
+WAITS = "PDNG NARR: it may repeat"
 
 
 class Payment(Switch):
@@ -83,7 +84,7 @@ def without_id(j):
     j.posted(30, 70)
     j.imports(j.back("m", "", 15), j.back("n", "", 30), leaves=55)
     second = j.back("o", "", 30)
-    j.imports(second, leaves=55, rejected="AM05")
+    j.imports(second, leaves=55, rejected=WAITS)
     j.imports(second, "--not-repeated", second, leaves=25)
     j.imports("inbox", leaves=25)
 
@@ -98,7 +99,7 @@ def at_once(j):
             files = [j.back(f"m{amount}-{seq}", "", amount, BY_UETR + wrap("OrgnlClrSysRef", seq)) for seq in posts]
             said = list(pool.map(lambda file: j.tercet("import", file, code=(0, 6))[1], files))
             left -= amount
-            assert j.paid() == left and sum("AM05" in text for text in said) == 1, said
+            assert j.paid() == left and sum(WAITS in text for text in said) == 1, said
 
 
 def different_at_once(j):
@@ -117,7 +118,7 @@ def refused_and_replaced(j):
     j.imports(j.back("n", "", 30), leaves=70)
     j.imports(j.back("m", "", 30), leaves=70, rejected="AM04")
     j.cut()
-    j.imports(j.back("m", "", 30), leaves=70, rejected="AM05")
+    j.imports(j.back("m", "", 30), leaves=70, rejected=WAITS)
 
 
 def refused_and_made_by_a_program(j):
@@ -140,7 +141,7 @@ def after_a_program(j):
     j.posted(20, 80)
     j.return_by_program(20)
     file = j.back("m", "R1", 20)
-    j.imports(file, leaves=80, rejected="may be the same transaction")
+    j.imports(file, leaves=80, rejected=WAITS)
     j.imports(file, "--not-repeated", file, leaves=60)
     assert not j.imports(file, leaves=60)
 

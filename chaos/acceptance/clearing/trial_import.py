@@ -95,13 +95,12 @@ def keys(cluster: Any) -> None:
     sent = [message(f"M{number}", pay("1", A, C, 50)) for number in range(1, 5)]
     journal.expect(sent[:1], ["RJCT AM04"])
     funded = [message("F", pay("2", B, A, 50)), sent[1], message("N", pay("3", C, D, 50)), sent[2]]
-    rows = journal.expect(funded, ["ACSP"] * 3 + ["RJCT AM05"])
-    assert rows[1]["key"].endswith(":2")
+    journal.expect(funded, ["ACSP"] * 3 + ["RJCT AM05"])
     balances = journal.balances()
     saved = [text.replace("<PmtId>", "\r\n  <PmtId>") for text in [first, *sent]]
     journal.expect(saved, ["ACSP", "ACSP", "RJCT AM04", "ACSP", "RJCT AM05", "RJCT AM05"])
     assert journal.balances() == balances
-    journal.expect([message(f"X{number}", pay("4", A, B, 9)) for number in range(10)], ["RJCT AM04"] * 9 + ["RJCT AM05"])
+    journal.expect([message(f"X{number}", pay("4", A, B, 9)) for number in range(10)], ["RJCT AM04"] * 10)
     twice = message("T", pay("5", B, D, 1), pay("5", B, D, 1), pay("5", B, D, 2), pay("6", f"{B}001", D, 1))
     journal.expect([twice, twice], ["ACSP", "RJCT AM05", "RJCT AM05", "ACSP"] * 2)
     journal.run("account", "limit", D, "--currency", "CNY", "--ceiling", "0")
@@ -110,14 +109,14 @@ def keys(cluster: Any) -> None:
     odd = [pay("7", B, D, 1), pay("8", B, C, 1), pay("9", B, A, 1, currency="USD"), pay("10", B, A, 1, date="2026-01-04")]
     odd += [pay("11", stranger, A, 1), pay("12", B, stranger, 1), pay("13", B, A, 1, date=NEXT_DAY, currency="EUR"), pay("12", B, A, 1)]
     rejected = ["RJCT AM23", "RJCT AC06", "RJCT AM03", "RJCT TM01"]
-    journal.expect([message("O", *odd)], [*rejected, "PDNG DNOR", "PDNG CNOR", "PDNG DT04", "RJCT AM05"])
+    journal.expect([message("O", *odd)], [*rejected, "PDNG DNOR", "PDNG CNOR", "PDNG DT04", "ACSP"])
     assert "--add-currency EUR --add-currency USD" in journal.advice() and f"account declare {stranger} " in journal.advice()
     journal.run("journal", "amend", "--add-currency", "EUR,USD")
     journal.run("account", "limit", B, "--currency", "EUR", "--unlimited")
     journal.declare(stranger)
-    journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "PDNG DT04", "RJCT AM05"])
+    journal.expect([message("O", *odd)], [*rejected, "ACSP", "RJCT AM05", "PDNG DT04", "ACSP"])
     journal.run("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
-    journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "ACSP", "RJCT AM05"])
+    journal.expect([message("O", *odd)], [*rejected, "ACSP", "RJCT AM05", "ACSP", "ACSP"])
     journal.run("import", journal.inbox(first), "--system", "OTHER", code=3)
     assert {report.grp_hdr.instg_agt.fin_instn_id.clr_sys_mmb_id.mmb_id for report in journal.reports()} == {"HOUSE"}
 

@@ -55,7 +55,7 @@ def elements(cluster):
     assert check(journal.inbox(announcement))[0] == 2
     test = enveloped(message("M6", pay("7", A, B, 1)), A, "<BizSvc>TEST</BizSvc>")
     journal.expect([test], ["RJCT AG03"])
-    journal.expect([test], ["ACSP"], "--allow-test")
+    journal.expect([test, test.replace("M6", "M8")], ["RJCT AG03", "ACSP"], "--allow-test")
     # A message with nothing accepted is not PART, and a member id is no BIC.
     by_member = pay("8", "BARCLAYS", B, 1).replace("<BICFI>BARCLAYS</BICFI>", "<ClrSysMmbId><MmbId>BARCLAYS</MmbId></ClrSysMmbId>")
     journal.expect([message("M7", by_member, by_member)], ["PDNG DNOR", "RJCT AM05"])
@@ -103,9 +103,9 @@ def repeats(cluster):
     days = [DAY, NEXT_DAY, "2026-01-07", "2026-01-08"]
     for day, following in pairwise(days):
         head = journal.head()
-        journal.expect([*forms, rows((9, day, A, B, 10, uetr(2))), first], ["RJCT AM05"] * 5 + ["ACSP"] * 2)
+        journal.expect([*forms, rows((9, day, A, B, 10, uetr(2))), first], ["RJCT AM05", "PDNG NARR", "ACSP", "PDNG NARR", "RJCT AM05", "ACSP", "ACSP"])
         added = subprocess.check_output([*journal.command("read")[:-1], "--from", str(head)], text=True).splitlines()[1:]
-        assert all(json.loads(line)["entry"]["key"].startswith("import-rejected-") for line in added)
+        assert all(json.loads(line)["entry"]["kind"] == "NOTE" for line in added)
         cut(journal, day, following)
     # The end-to-end id and another day's TxId decide nothing.
     fresh = message("N", pay("1", A, B, 5, date=days[-1]), pay("7", MEMBER, B, 5, date=days[-1]).replace("E7", "E1"))
@@ -120,18 +120,18 @@ def types(cluster):
     journal = Journal(cluster, "types").set_up()
     customer = pay("1", A, B, 10).replace("<DbtrAgt>", "<Dbtr><Nm>Mill</Nm></Dbtr><DbtrAgt>")
     files = [grouped(message("M", customer), agent("InstgAgt", f"{A}001")), message("N", pay("1", A, B, 5), root="FICdtTrf")]
-    journal.expect([*files, rows((1, DAY, A, B, 10))], ["ACSP", "ACSP", "RJCT AM05"])
+    journal.expect([*files, rows((1, DAY, A, B, 10))], ["ACSP", "ACSP", "PDNG NARR"])
 
 
 def changed_messages(cluster):
-    """Where positions identify payments, only the first version of a message books anything."""
+    """A payment that has only an EndToEndId is booked once, at whichever position it comes again."""
     journal = Journal(cluster, "changed").set_up(A, B, C)
     old, new, waiting = unnamed(A, B, 100), unnamed(A, C, 7), unnamed(A, D, 1)
-    journal.expect([message("M", old), message("M", new, old)], ["ACSP", "RJCT AM05", "RJCT AM05"])
-    journal.expect([message("M", old, new), message("M", pay("1", A, B, 100))], ["ACSP", "RJCT AM05", "RJCT AM05"])
-    journal.expect([message("N", new, waiting)], ["ACSP", "PDNG CNOR"])
+    journal.expect([message("M", old), message("M", new, old)], ["ACSP", "ACSP", "PDNG NARR"])
+    journal.expect([message("M", old, new), message("M", pay("1", A, B, 100).replace("E1", "E"))], ["ACSP", "PDNG NARR", "PDNG NARR"])
+    journal.expect([message("M", new, waiting)], ["ACSP", "PDNG CNOR"])
     journal.declare(D)
-    journal.expect([message("N", new, waiting)], ["ACSP", "ACSP"])
+    journal.expect([message("M", new, waiting)], ["ACSP", "ACSP"])
     assert journal.balances() == {A: -108, B: 100, C: 7, D: 1}
 
 
@@ -147,23 +147,8 @@ def at_once(cluster):
             cluster.extra.append(subprocess.Popen(command, stdout=out, stderr=subprocess.DEVNULL))
     assert {process.wait(300) for process in cluster.extra[-3:]} <= {0, 6}
     answers = [said(map(json.loads, output.read_text().splitlines())) for output in outputs]
-    assert [sorted(three) for three in zip(*answers, strict=True)] == [["ACSP", "RJCT AM05", "RJCT AM05"]] * count
+    assert [sorted(three) for three in zip(*answers, strict=True)] == [["ACSP", "PDNG NARR", "PDNG NARR"]] * count
     assert journal.balances()[B] == count + 1
-
-
-def after_a_kill(cluster):
-    """An import that has claimed a payment and got no further keeps nobody from booking it, and cannot book it too."""
-    source, journal = Journal(cluster, "claimed").set_up(), Journal(cluster, "killed").set_up()
-    original = message("M", pay("1", A, B, 100, uetr=uetr(1)))
-    key = source.expect([original], ["ACSP"])[0]["key"]
-    entries = subprocess.check_output(source.command("read")[:-1], timeout=120).splitlines()
-    claim, payment = (json.loads(line)["entry"] for line in entries[-2:])
-    journal.expect([rows(("first", DAY, A, B, 1))], ["ACSP"])
-    journal.run("append", "--file", journal.inbox(json.dumps(claim)) / "000.txt")
-    journal.expect([rows((1, DAY, A, B, 100)), original], ["ACSP", "RJCT AM05"])
-    assert payment["key"] == key
-    journal.run("append", "--file", journal.inbox(json.dumps(payment)) / "000.txt", code=3)
-    assert journal.balances()[B] == 101
 
 
 def new_banks_and_dates(cluster):
@@ -180,13 +165,13 @@ def new_banks_and_dates(cluster):
     journal.declare("CITIBANK", "CITIBANKLDN")
     journal.expect([table], ["ACSP", "PDNG DNOR", "PDNG DNOR", "ACSP", "ACSP"])
     assert journal.balances() == {A: -1, "CITIBANK": -1, "CITIBANKLDN": -1, B: 3}
-    weekend = rows((0, saturday, A, B, 10, uetr(1)), (0, monday, A, B, 10))
+    weekend = rows((0, saturday, A, B, 10, uetr(1)), (0, monday, A, B, 11))
     journal.expect([weekend], ["PDNG DT04"] * 2)
     cut(journal, friday, monday)
-    journal.expect([weekend, rows((0, saturday, A, B, 10))], ["ACWC", "ACSP", "RJCT AM05"])
+    journal.expect([weekend, rows((0, saturday, A, B, 10))], ["ACWC", "ACSP", "PDNG NARR"])
     cut(journal, monday, "2026-01-13")
     journal.expect([weekend], ["ACWC", "ACSP"])
-    assert journal.balances()[B] == 23
+    assert journal.balances()[B] == 24
 
 
 def senders(cluster):
@@ -214,10 +199,10 @@ def returns(cluster):
     journal.expect([message("R", *(back(f"R{at}", "1", B, A, 30, more=more) for at, more in enumerate(wrong)))], ["PDNG NARR"] * 2)
     cut(journal)
     partial = [message(id, back("", "1", B, A, amount, date=NEXT_DAY)) for id, amount in (("P1", 30), ("P2", 30), ("P3", 5))]
-    journal.expect(partial, ["ACSP", "RJCT AM05", "ACSP"])
+    journal.expect(partial, ["ACSP", "PDNG NARR", "ACSP"])
     copies = [message(f"Q{at}", back(id, "1", B, A, 2, date=NEXT_DAY)) for at, id in enumerate(("R5", "", "R6"))]
-    journal.expect(copies, ["ACSP", "RJCT AM05", "ACSP"])
-    journal.expect([message("Q9", back("", "1", B, A, 2, date=NEXT_DAY))], ["RJCT AM05"])
+    journal.expect(copies, ["ACSP", "PDNG NARR", "ACSP"])
+    journal.expect([message("Q9", back("", "1", B, A, 2, date=NEXT_DAY))], ["PDNG NARR"])
 
     def group(id, count, sender=B):
         header = f"<MsgId>{id}</MsgId><NbOfTxs>{count}</NbOfTxs><GrpRtr>true</GrpRtr><IntrBkSttlmDt>{NEXT_DAY}</IntrBkSttlmDt>"
@@ -247,5 +232,5 @@ def trial(dir: Path) -> None:
     with Cluster(dir) as cluster:
         for part in (elements, unnamed_house, nothing_vanishes, repeats, types, changed_messages, at_once):
             part(cluster)
-        for part in (after_a_kill, new_banks_and_dates, senders, returns, many_returns):
+        for part in (new_banks_and_dates, senders, returns, many_returns):
             part(cluster)

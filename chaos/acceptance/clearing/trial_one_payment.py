@@ -72,7 +72,7 @@ def unnamed_refund(cluster, dir):
     links = [{"relation": "RETURNS", "key": post["entry"]["key"], "contentHash": post["contentHash"]} for post in j.booked("POST")]
     j.append(*(pay(B, A, amount, kind="REVERSAL", link=link) for link, amount in zip(links, (20_00, 10_00), strict=True)))
     answers = [j.answer(j.returns(f"r{amount}", ("NOTPROVIDED", "parts", amount))) for amount in (30, 10)]
-    assert (answers, j.paid()) == (["RJCT AM05", "ACSP"], 60)
+    assert (answers, j.paid()) == (["PDNG NARR", "ACSP"], 60)
 
 
 def fees(cluster, dir):
@@ -92,13 +92,6 @@ def fees(cluster, dir):
         onward = wrap("PmtId", IDS) + wrap("IntrBkSttlmAmt Ccy='CNY'", 100) + agent("DbtrAgt", B) + agent("CdtrAgt", C)
         assert j.answer(j.message("onward", "FIToFICstmrCdtTrf", wrap("CdtTrfTxInf", onward))) == "ACSP"
         assert j.answer(j.payment("again", IDS)) == "RJCT AM05"
-
-
-def batches(cluster, dir):
-    """The lines of a batch are one request by chance, so a second line with a UETR is refused."""
-    j = House(cluster["a1"], dir, "batches")
-    for amount in (100_00, 100_01):
-        assert "tercet-part:" in j.append(entry((A, -100_00), (B, 100_00)), entry((A, -amount), (B, amount)), code=3)
 
 
 def senders_words(cluster, dir):
@@ -150,7 +143,7 @@ def split_fee(cluster, dir):
 
 def commands(dir):
     with Cluster(dir / "cluster") as cluster:
-        for story in (final_rejection, final_acceptance, unnamed_refund, fees, batches, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
+        for story in (final_rejection, final_acceptance, unnamed_refund, fees, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
             story(cluster, dir)
 
 

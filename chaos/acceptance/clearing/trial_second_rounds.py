@@ -21,12 +21,12 @@ def files(out):
 
 
 def growing_file(node, dir):
-    """A booked row keeps its answer when its status changes, and loses it when its payment changes."""
+    """A booked row keeps its answer when its status changes, and waits when its payment changes."""
     for kept in ("full", "hash"):
         j = Inbox(node, dir, f"growing-{kept}")
 
         def answers(*rows, code=0, flags=(), j=j, kept=kept):
-            said = j.tercet("import", j.save("day.csv", table(*rows)), "--payload", kept, "--json", *flags, code=code)[0]
+            said = j.tercet("import", j.save("day.csv", table(*rows)), "--payload", kept, "--pay-status", "S1", "--json", *flags, code=code)[0]
             return [row["status"] + row["reason"] for row in map(json.loads, said.splitlines())]
 
         assert answers(f"1,{B},1,Li,new") == ["ACSP"]
@@ -35,28 +35,17 @@ def growing_file(node, dir):
             assert answers(f"1,{B},1,Li,", f"2,{B},2,Wu,S2", f"3,{B},4,Ma,S1") == ["ACSP"] * 3
         j.tercet("deliver", "--out", "out", "--originals", "inbox")
         [credits] = files(j.dir / "out").values()
-        assert all(word in credits for word in ("Li", "new", "Wu")) and "S2" not in credits, "rows are delivered as they were booked"
+        assert all(word in credits for word in ("Li", "Wu")) and "S2" not in credits, "rows are delivered as they were booked"
         for _ in range(2):
-            for changed in (f"1,{B},9,Li,sent", f"1,{C},1,Li,sent", f"1,{B},1,Xu,new"):
-                assert answers(changed, code=6) == ["RJCTAM05"], changed
-            # A hash does not show which cell has changed, and no row has the status S1 any more.
-            is_full = kept == "full"
-            assert answers(f"1,{B},1,Xu,paid", code=6) == ["RJCTAM05" if is_full else "PDNGNARR"]
-            assert answers(f"2,{B},2,Wu,S3", code=0 if is_full else 6) == ["ACSP" if is_full else "PDNGNARR"]
-            assert answers(f"2,{B},2,Wu,S3", f"1,{B},1,Xu,new", code=6, flags=["--assume-same-customers"]) == ["ACSP", "RJCTAM05"]
+            for changed in (f"1,{B},9,Li,sent", f"1,{C},1,Li,sent", f"1,{B},1,Xu,new", f"1,{B},1,Xu,paid"):
+                assert answers(changed, code=6) == ["PDNGNARR"], changed
+            assert answers(f"2,{B},2,Wu,S3") == ["ACSP"]
+            # A hash does not show which cell has changed.
+            assumed = answers(f"1,{B},1,Xu,new", code=(0, 6), flags=["--assume-same-customers"])
+            assert assumed == ["PDNGNARR" if kept == "full" else "ACSP"]
             assert j.paid() == 7
             if j.date == DAY:
                 j.cut()
-
-
-def one_id_for_two_payments(node, dir):
-    """Two UETRs with one id are two payments if more than their status differs."""
-    for kept in ("full", "hash"):
-        j = Inbox(node, dir, f"uetrs-{kept}")
-        for number, (cells, code) in enumerate((("Acme,new", 0), ("Bolt,new", 0), ("Bolt,sent", 6))):
-            row = f"1,{B},1,{cells},7e2ce700-0000-4000-8000-{number:012}"
-            j.tercet("import", j.save("day.csv", table(row).replace("payee,status", "vendor,status,uetr")), "--payload", kept, code=code)
-        assert j.paid() == 2
 
 
 def second_outbox_after_a_new_status(node, dir):
@@ -72,26 +61,25 @@ def second_outbox_after_a_new_status(node, dir):
 
 def second_outbox(node, dir):
     """Recorded files lose their customers only with --without-originals, and an inherited --envelope is named."""
-    for name, kept, first in (("withheld", ["--payload", "hash"], ["--without-originals"]), ("unkept", [], [])):
-        j = House(node, dir, name)
-        j.tercet("deliver", "--out", "out")
-        j.tercet("deliver", "--out", "second", "--begin")
-        j.tercet("import", j.message("FIToFICstmrCdtTrf", [j.payment(A, C)]))
-        j.tercet("import", j.table((A, B)), *kept)
-        j.tercet("deliver", "--out", "out", "--envelope", *first)
-        second = ["deliver", "--out", "second", "--originals", "inbox"]
-        for _ in range(2):
-            assert "--without-originals" in j.tercet(*second, code=6)[1] and not files(j.dir / "second")
-        said = j.tercet(*second, "--without-originals")[1]
-        assert "with --envelope" in said and "without the customers" in said and files(j.dir / "second") == files(j.dir / "out"), said
-        assert not j.tercet(*second)[1]
+    j = House(node, dir, "withheld")
+    j.tercet("deliver", "--out", "out")
+    j.tercet("deliver", "--out", "second", "--begin")
+    j.tercet("import", j.message("FIToFICstmrCdtTrf", [j.payment(A, C)]))
+    j.tercet("import", j.table((A, B)), "--payload", "hash")
+    j.tercet("deliver", "--out", "out", "--envelope", "--without-originals")
+    second = ["deliver", "--out", "second", "--originals", "inbox"]
+    for _ in range(2):
+        assert "--without-originals" in j.tercet(*second, code=6)[1] and not files(j.dir / "second")
+    said = j.tercet(*second, "--without-originals")[1]
+    assert "with --envelope" in said and "without the customers" in said and files(j.dir / "second") == files(j.dir / "out"), said
+    assert not j.tercet(*second)[1]
 
-        # The banks, which have collected nothing, get their customers under new numbers.
-        third = ["deliver", "--out", "third", "--originals", "inbox", "--last-file", ",".join(f"{bank}=0" for bank in BANKS)]
-        seq = j.tercet(*third, code=6)[1].partition("--void-from ")[2].partition("`")[0]
-        for _ in range(2):
-            j.tercet(*third, "--void-from", seq)
-            assert sum("Secret 王" in text for text in files(j.dir / "third").values()) == 1
+    # The banks, which have collected nothing, get their customers under new numbers.
+    third = ["deliver", "--out", "third", "--originals", "inbox", "--last-file", ",".join(f"{bank}=0" for bank in BANKS)]
+    seq = j.tercet(*third, code=6)[1].partition("--void-from ")[2].partition("`")[0]
+    for _ in range(2):
+        j.tercet(*third, "--void-from", seq)
+        assert sum("Secret 王" in text for text in files(j.dir / "third").values()) == 1
 
 
 def quiet_bank(node, dir):
@@ -132,7 +120,7 @@ def later_pack(node, dir):
         assert "a later version needs" in finished([*verifier, pack, "--expect", made["day_hash"]], 5).stderr
 
 
-STORIES = (growing_file, one_id_for_two_payments, second_outbox, second_outbox_after_a_new_status, quiet_bank, later_pack)
+STORIES = (growing_file, second_outbox, second_outbox_after_a_new_status, quiet_bank, later_pack)
 
 
 @pytest.mark.covers("import", "deliver", "reconcile")

@@ -107,14 +107,12 @@ class Game:
 
     @kind
     def corrected(self):
-        """A message comes again under its MsgId with other lines. What that leaves unpaid is then sent in a new message."""
-        for anchor in ("position", self.rng.choice(["", "tx_id", "uetr"])):
+        """A message comes again under its MsgId with other lines."""
+        for anchor in ("end_to_end", self.rng.choice(["", "tx_id", "uetr"])):
             first = self.banks.message(self.banks.batch(anchor=anchor))
             self.deliver([xml_file(first)])
             second = self.correction(first)
-            self.deliver([xml_file(second)], is_clean=all(map(has_ids, first.lines + second.lines)))
-            if left := self.unaccepted(second.lines):
-                self.pay(left)
+            self.deliver([xml_file(second)])
 
     def forgotten(self, message):
         """A new payment for a message, which cannot be taken for one of its lines."""
@@ -124,7 +122,9 @@ class Game:
     def correction(self, message):
         lines, first = message.lines, message.lines[0]
         new, changed = self.forgotten(message), replace(first, cents=first.cents + 1)
-        ways = [[new, *lines], [new, *lines], [*lines, new], [*lines[1:], new], [*lines[::-1], new], [changed, *lines[1:]], lines[1:]]
+        ways = [[new, *lines], [new, *lines], [*lines, new], [*lines[1:], new], [*lines[::-1], new], lines[1:]]
+        # Customers choose an EndToEndId, so with another amount it is another payment.
+        ways += [[changed, *lines[1:]]] * has_ids(first)
         return self.forms.transfers(message.id, self.rng.choice(ways))
 
     @kind
@@ -300,15 +300,15 @@ class Game:
     def at_once(self):
         """Two imports have the same payments and returns at the same time, in the same files and in different ones."""
         lines = self.banks.payments(12, 20) + self.new_returns(3)
-        shared = self.banks.files([line for line in lines if line.anchor == "position"])
-        self.race([shared + self.banks.files(self.again(line for line in lines if line.anchor != "position")) for _ in range(2)])
+        shared = self.banks.files([line for line in lines if line.anchor == "end_to_end"])
+        self.race([shared + self.banks.files(self.again(line for line in lines if line.anchor != "end_to_end")) for _ in range(2)])
         self.journal.expect(lines)
         self.journal.audit()
 
     @kind
     def corrected_at_once(self):
         """Two imports have two versions of a message. Either may win."""
-        first = self.banks.message(self.banks.batch(anchor="position"))
+        first = self.banks.message(self.banks.batch(anchor="end_to_end"))
         self.race([[xml_file(first)], [xml_file(self.forms.transfers(first.id, [self.forgotten(first), *first.lines]))]])
         self.journal.expect(first.lines)
         self.journal.audit()

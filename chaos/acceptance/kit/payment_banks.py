@@ -1,8 +1,9 @@
 """Banks that invent payments and returns, and send them again in other forms.
 
 Invariants, so that nothing is demanded of import that its files do not tell:
-- All deliveries of a true payment have the same payer and message type, and the same UETR, or date and TxId, or message and position.
-- No two true payments agree in that way. In all else they often do: every bank counts its ids from 1 on every date.
+- All deliveries of a true payment have the same payer and message type, and the same UETR, or date and TxId, or else its EndToEndId,
+  payee and amount.
+- No two true payments agree in the first two ways. In all else they often do: every bank counts its ids from 1 on every date.
 - What a true return says of its payment fits no other one. Returns of one payment differ in their amount, or have different RtrIds.
 """
 
@@ -24,7 +25,7 @@ def days_after(date, days):
 
 
 def has_ids(line):
-    return line.kind != RETURN and line.anchor != "position"
+    return line.kind != RETURN and line.anchor != "end_to_end"
 
 
 def quoted(line, names):
@@ -63,7 +64,7 @@ class Banks:
         """A new true payment. Every third takes an earlier one's payee, amount and EndToEndId, and even its UETR where it may."""
         rng = self.rng
         payer, kind, date = payer or rng.choice(BANKS), kind or rng.choice([CUSTOMER, CUSTOMER, INSTITUTION]), date or self.date
-        anchor = anchor or rng.choice(["tx_id", "tx_id", "uetr", "position"])
+        anchor = anchor or rng.choice(["tx_id", "tx_id", "uetr", "end_to_end"])
         truth, uetr = next(self.truths), self.new_uetr()
         like = rng.choice(self._invented[-12:]) if self._invented and rng.random() < 0.33 else None
         if like and like.uetr and (payer, like.uetr) not in self._uetrs:
@@ -82,6 +83,8 @@ class Banks:
             end_to_end=like.end_to_end if like else rng.choice(["", f"E{truth}", f"E{truth}"]),
             anchor=anchor,
         )
+        if anchor == "end_to_end" and not line.end_to_end:
+            line = replace(line, end_to_end=f"E{truth}")
         self._invented.append(line)
         self._uetrs.add((payer, line.uetr))
         return line
@@ -100,7 +103,7 @@ class Banks:
     def varied(self, line, may_move=True):
         """Another delivery of a payment, which keeps its anchor and may change its other ids. With a UETR, the date may move to today."""
         rng = self.rng
-        if line.kind == RETURN or line.anchor == "position":
+        if line.kind == RETURN or line.anchor == "end_to_end":
             return line
         # With both another UETR and another end-to-end id than an earlier copy, it would be another payment under the same TxId.
         other = "" if line.anchor == "tx_id" else "AGAIN"
@@ -149,7 +152,7 @@ class Banks:
         rng, payment = self.rng, copies[0]
         earlier, known = self._returns[payment.truth], self.known_details(copies)
         left = payment.cents - sum(line.cents for line in earlier)
-        ids = [name for name in known if name in IDS[:2]] or [name for name in known if name in IDS and payment.anchor == "position"]
+        ids = [name for name in known if name in IDS[:2]] or [name for name in known if name in IDS and payment.anchor == "end_to_end"]
         if left < 3 or not ids:
             return None
         has_id = rng.random() < 0.5 if has_id is None else has_id

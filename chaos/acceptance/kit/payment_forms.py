@@ -47,7 +47,7 @@ class Line:
     uetr: str = ""
     end_to_end: str = ""
     message_id: str = ""
-    # What every delivery of this payment keeps: "tx_id" (and its date), "uetr", or only its "position" in its message.
+    # What every delivery of this payment keeps: "tx_id" (and its date), "uetr", or only its "end_to_end" id.
     anchor: str = "tx_id"
     # What a return says of its payment, by the names of these fields.
     quotes: tuple[tuple[str, object], ...] = ()

@@ -24,8 +24,8 @@ from kit.protocol import NO_FLOOR
 
 ACCEPTED = {"ACSP", "ACWC"}
 FIRST_DAY = "2026-01-05"
-# In the answer to a payment that only looks like an earlier one.
-WAITS = "waits until the clearing house knows"
+# In the answer to a payment that only looks like an earlier one, by this release or the last.
+WAITS = re.compile("waits (for|until) the clearing house")
 
 
 class Wrong(AssertionError):
@@ -139,11 +139,23 @@ class Journal:
             process.kill()
         if run.code == EXIT_UNKNOWN:
             run.code = subprocess.run(run.command, capture_output=True, timeout=300, check=False).returncode
-        answers = run.inbox.with_suffix(".answers")
-        if run.code == EXIT_IN_PART and any(WAITS.encode() in path.read_bytes() for path in answers.glob("[!.]*")):
-            rows = json_lines(finished(run.command, (0, EXIT_IN_PART), timeout=300).stdout)
-            names = [name for row in rows if WAITS in row["why"] for name in re.findall("--not-repeated '(.*)'", row["warnings"][-1])]
-            run.code = finished([*run.command, *(f"--not-repeated={name}" for name in names)], None, timeout=300).returncode
+
+    def _confirm(self, run, paid):
+        """The operator asks the banks about what waits, and confirms one delivery of each true payment that is not `paid`."""
+        if run.code != EXIT_IN_PART or not any(status == "PDNG" and line.truth not in paid for line, status in run.statuses()):
+            return
+        names = []
+        for row in json_lines(finished(run.command, (0, EXIT_IN_PART), timeout=300).stdout):
+            if WAITS.search(row["why"]):
+                name, position = re.search(r"--not-repeated '(.*?#(\d+)@\w+)'", row["warnings"][-1]).groups()
+                file = run.files[int(Path(row["file"]).stem)]
+                lines = {message.id: message.lines for message in file.messages}.get(row["message_id"])
+                line = lines[int(position) - 1] if lines else file.rows[row["line"], row["tx_id"]]
+                if line.truth not in paid:
+                    paid.add(line.truth)
+                    names.append(f"--not-repeated={name}")
+        if names:
+            run.code = finished([*run.command, *names], None, timeout=300).returncode
 
     def expect(self, lines):
         """These lines were delivered cleanly."""
@@ -194,6 +206,9 @@ class Journal:
 
     def audit(self):
         """Judges the imports since the last audit. None may be running, and a killed one must have been repeated."""
+        paid = {None, *self.accepted, *(line.truth for run in self._unjudged for line, status in run.statuses() if status in ACCEPTED)}
+        for run in self._unjudged:
+            self._confirm(run, paid)
         runs, self._unjudged = [(run, run.statuses()) for run in self._unjudged], []
         where = ", ".join(str(run.inbox) for run, _ in runs)
         for run, statuses in runs:
