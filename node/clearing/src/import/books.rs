@@ -38,7 +38,7 @@ pub(super) type Dates = (Option<BusinessDate>, Option<BusinessDate>);
 
 /// The entries under the attempts of some keys.
 #[derive(Default)]
-pub(super) struct Attempts(HashMap<String, Vec<v1::StoredEntry>>);
+pub(super) struct Attempts(pub(super) HashMap<String, Vec<v1::StoredEntry>>);
 
 impl Attempts {
     pub(super) fn of(&self, stem: &str) -> &[v1::StoredEntry] {

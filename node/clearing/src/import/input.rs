@@ -575,7 +575,7 @@ pub(super) fn example_under<'a>(
     id: &str,
     transaction: Transaction<'a>,
 ) -> Instruction<'a> {
-    let confirmed = rules.order.not_repeated.iter().map(|_| (None, String::new())).collect();
+    let confirmed = rules.order.not_repeated.iter().map(|_| (Some(1), String::new())).collect();
     let file = Box::leak(Box::new(InputFile { path: "f".into(), confirmed, ..InputFile::default() }));
     let (banks, currencies) =
         (crate::participants::example_banks().into(), Vec::from_iter(CurrencySpec::of_iso("CNY")));

@@ -174,7 +174,17 @@ mod tests {
         assert_eq!(row(r#"{"a":"1","B":"2"}"#), row(r#"{"b":"2","A":"1"}"#));
         assert_ne!(row(r#"{"a":"1","b":"2"}"#), row(r#"{"a":"2","b":"1"}"#));
         let unnamed = |position| Transaction { tx_id: "", end_to_end_id: "E", position, ..example() };
+        let back = |position, return_id| {
+            Stem::of(&example_instruction(
+                MessageType::Pacs004,
+                "M",
+                Transaction { position, return_id, ..example() },
+            ))
+        };
+        assert_eq!(back(1, "R"), back(2, "R"));
         let all = [
+            back(1, ""),
+            back(2, ""),
             stem("M", example()),
             stem("N", example()),
             stem("M", Transaction { written_date: BusinessDate::parse("2026-02-05"), ..example() }),

@@ -154,6 +154,17 @@ fn reviewed(it: &Instruction<'_>, entry: &v1::Entry, outcome: Outcome) -> Outcom
     Outcome { remark: remark.filter(|_| is_standing).or(outcome.remark), ..outcome }
 }
 
+/// Whether an entry under a return's key is that very return. The first share of a divided one is smaller than the return.
+fn is_entry_of(back: &Instruction<'_>, entry: &v1::Entry, may_be_divided: bool) -> bool {
+    let has_amount = entry.postings.first().zip(back.amount).is_none_or(|(share, whole)| {
+        share.amount == whole.minor_units || share.amount < whole.minor_units && may_be_divided
+    });
+    entry.references.as_ref().is_some_and(|ids| ids.message_id == back.part.id)
+        && entry.kind() == Kind::Reversal
+        && asked_date(entry) == back.written_date
+        && has_amount
+}
+
 /// The entry that a return has got for one of these entries.
 pub(super) async fn recorded_return(
     books: &Books<'_>,
@@ -163,17 +174,7 @@ pub(super) async fn recorded_return(
     let stems = Vec::from_iter(payment_keys.iter().map(|key| Key::of_return(key, back).old_stem()));
     let found = books.attempts(stems.iter()).await?;
     let is_ours = |stored: &&v1::StoredEntry| {
-        stored.entry.as_ref().is_some_and(|entry| {
-            // The first share of a divided return is smaller than the return.
-            let has_amount = entry.postings.first().zip(back.amount).is_none_or(|(share, whole)| {
-                share.amount == whole.minor_units
-                    || share.amount < whole.minor_units && payment_keys.len() > 1
-            });
-            entry.references.as_ref().is_some_and(|ids| ids.message_id == back.part.id)
-                && entry.kind() == Kind::Reversal
-                && asked_date(entry) == back.written_date
-                && has_amount
-        })
+        stored.entry.as_ref().is_some_and(|entry| is_entry_of(back, entry, payment_keys.len() > 1))
     };
     Ok(stems
         .iter()
@@ -318,8 +319,25 @@ impl<'b> Legacy<'b> {
 mod tests {
     use tercet_iso20022::message::Transaction;
 
+    use super::super::entries::example_return;
     use super::super::input::{example, example_instruction};
+    use super::super::paid::Paid;
     use super::*;
+
+    #[test]
+    fn a_return_keeps_only_the_answer_to_its_own_message_and_amount() {
+        let back = |id| example_instruction(MessageType::Pacs004, id, example());
+        for (id, amount, may_be_divided, expected) in [
+            ("M", 100, false, true),
+            ("N", 100, false, false),
+            ("M", 60, false, false),
+            ("M", 60, true, true),
+            ("M", 101, true, false),
+        ] {
+            let entry = example_return(back(id), Paid::default(), amount).entry;
+            assert_eq!(is_entry_of(&back("M"), &entry, may_be_divided), expected, "{id} {amount}");
+        }
+    }
 
     /// The values are those of another implementation of SHA-256.
     #[test]

@@ -144,3 +144,52 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
     }
     bar.filter(|_| it.objection.is_none()).map(State::Barred)
 }
+
+#[cfg(test)]
+mod tests {
+    use tercet_proto::canonical::{EntryResult, Refused};
+    use tercet_proto::reason::Reason;
+
+    use super::super::Order;
+    use super::super::entries::example_draft;
+    use super::super::input::{Rules, example, example_under};
+    use super::super::verdict::Verdict;
+    use super::*;
+
+    #[test]
+    fn a_final_answer_stands_unless_it_is_a_note_that_the_operator_lifts() {
+        let entry = example_draft(MessageType::Pacs008, "M", example()).entry;
+        let stored = |entry| v1::StoredEntry { seq: 5, entry: Some(entry), ..Default::default() };
+        let payload = Verdict::rejection(&example(), Cause::Duplicate(3)).into();
+        let note = stored(v1::Entry { kind: Kind::Note.into(), payload, ..Default::default() });
+        let refused =
+            EntryResult::recorded(Refused::new(Reason::BusinessDateClosed)).and_then(EntryResult::to_proto);
+        let (booked, refused) = (stored(entry.clone()), v1::StoredEntry { refused, ..stored(entry.clone()) });
+        let foreign = stored(v1::Entry { references: None, ..entry });
+        // The attempts, whether the operator has confirmed it, and its status or else its next attempt.
+        for (attempts, is_confirmed, expected) in [
+            (vec![], false, Err(1)),
+            (vec![note.clone()], false, Ok("RJCT")),
+            (vec![note.clone()], true, Err(2)),
+            (vec![note.clone(); LAST_ATTEMPT], true, Ok("RJCT")),
+            (vec![refused], true, Ok("RJCT")),
+            (vec![note, booked], false, Ok("ACSP")),
+            (vec![foreign], false, Ok("RJCT")),
+        ] {
+            let order = Order { not_repeated: vec![String::new(); is_confirmed.into()], ..Order::default() };
+            let it = example_under(
+                Rules { order: order.into(), ..Rules::default() },
+                MessageType::Pacs008,
+                "M",
+                example(),
+            );
+            let mut slot = Slot::new(&it);
+            let (places, found) = (Places::of(&slot), Attempts([(slot.key(), attempts)].into()));
+            let status = match decide(&mut slot, &places, &found) {
+                Some(State::Decided(outcome)) => Ok(outcome.verdict.status().code()),
+                _ => Err(slot.attempt),
+            };
+            assert_eq!(status, expected, "{:?}", found.0);
+        }
+    }
+}

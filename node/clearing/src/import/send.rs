@@ -371,9 +371,10 @@ fn next_request<'s, 'a>(slots: &'s mut [Slot<'a>]) -> &'s mut [Slot<'a>] {
 mod tests {
     use prost::Message;
     use tercet_iso20022::message::Transaction;
+    use tercet_proto::canonical::BusinessDate;
     use tercet_proto::limits::{MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES};
 
-    use super::super::entries::{PAYLOAD_BYTES, example_return};
+    use super::super::entries::{PAYLOAD_BYTES, example_draft, example_return};
     use super::super::input::{example, example_instruction};
     use super::super::paid::Paid;
     use super::super::slots::MAX_DRAFTS;
@@ -409,6 +410,24 @@ mod tests {
                 "{slots}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_row_of_the_same_date_is_taken_for_the_booked_one() {
+        let booked = example_draft(MessageType::Pacs008, "", example());
+        let entry = booked.entries(&Slot::new(booked.it).key()).pop();
+        let first = v1::StoredEntry { seq: 5, entry, ..Default::default() };
+        let beside = |row| match beside_row(&example_instruction(MessageType::Pacs008, "", row), &first) {
+            Some(State::Decided(outcome)) => Some(outcome.verdict.cause),
+            Some(State::Barred(cause)) => Some(Some(cause)),
+            _ => None,
+        };
+        assert_eq!(beside(example()), Some(None));
+        assert_eq!(
+            beside(Transaction { credited_agent: "CCCCCNGZ", ..example() }),
+            Some(Some(Cause::ChangedRow(5)))
+        );
+        assert_eq!(beside(Transaction { date: BusinessDate::parse("2026-02-05"), ..example() }), None);
     }
 
     #[test]

@@ -144,6 +144,18 @@ fn a_tx_id_is_found_behind_any_number_of_other_payments_that_share_it() {
 }
 
 #[test]
+fn so_is_one_without_an_end_to_end_id() {
+    story(|house| {
+        let earlier = (0..12).map(|at| format!("iso:8.20250101.{at:08}.a A C 5 T1 E{at}"));
+        let mut all = Vec::from_iter(earlier);
+        all.insert(1, "unnamed A C 5 T1".to_owned());
+        let request = together(&Vec::from_iter(all.iter().map(String::as_str)));
+        assert_eq!(house.send(&AppendRequest { not_repeated: true, ..request }), BOOKED);
+        each(house, &[("x A C 5 T1 E99", DUPLICATE)]);
+    });
+}
+
+#[test]
 fn a_doubt_is_confirmed_by_the_newest_entry_that_it_names() {
     story(|house| {
         let monthly = |month| format!("iso:8.20250{month}01.00000001.ab A C 5 T1");
