@@ -23,6 +23,10 @@ pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<
         if is_binary(file) { Format::Binary.into() } else { TableError::Undecodable(error) }
     })?;
     let (mut rows, header) = find_header(&body, wanted)?;
+    // Headers are compared without hidden characters, so those of UTF-16 pass.
+    if rows.cells.iter().any(|cell| cell.value.shown().contains('\0')) {
+        return Err(Format::Binary.into());
+    }
     let (width, mut builder) = (rows.width, Builder::new(wanted, header, options));
     builder.reserve(rows.rest.len());
     let last_used = builder.used().map(|(at, _)| at).max().unwrap_or(0);

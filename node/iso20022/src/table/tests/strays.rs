@@ -218,7 +218,10 @@ fn a_table_in_markup_is_called_what_it_is() {
         ),
         ("<?xml version='1.0'?><office:document/>".into(), Format::FlatOpenDocument),
     ] {
-        for file in [text.clone().into_bytes(), utf16(&format!("\u{feff}{text}"), u16::to_le_bytes)] {
+        for file in [
+            text.clone().into_bytes(),
+            utf16(&format!("\u{feff}{}", text.trim_start_matches('\u{feff}')), u16::to_le_bytes),
+        ] {
             assert_eq!(crate::read::Form::of(&file), crate::read::Form::Text, "{text}");
             assert_eq!(refusal(file), format.into(), "{text}");
         }
