@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 from kit import EXIT_REFUSED, LONG_RTT_MS, TERCET, Cluster, finished, terminate
 from kit.payment_banks import Banks, days_after, has_ids
-from kit.payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet
+from kit.payment_forms import BANKS, CUSTOMER, INSTITUTION, MEMBER_IDS, RETURN, Sheet
 from kit.payment_oracle import ACCEPTED, Journal, demand
 from kit.versions import RELEASED, needs_release
 
@@ -22,6 +22,10 @@ RELEASED_KINDS = {"rows", "xlsx", "bulk", "spelling"}
 class ReturningBanks(Banks):
     """They return parts of one payment day after day. Without RtrId, MsgId and position tell those apart, so these MsgIds are not reused."""
 
+    def next_id(self, letter, *scope):
+        # The released import's keys do not tell a pacs.009 from a pacs.008, so one with the other's TxId, payee and amount is a duplicate.
+        return super().next_id(letter + "F" * (INSTITUTION in scope), *scope)
+
     def message_id(self, line):
         # A bank does not reuse a MsgId under its other name.
         if line.payer == MEMBER_IDS[BANKS[0]] and line.kind != RETURN:
@@ -29,9 +33,20 @@ class ReturningBanks(Banks):
         return self.next_id("MR", line.payer) if line.kind == RETURN else super().message_id(line)
 
 
+class SharedJournal(Journal):
+    """After the raise, the released import leaves the ledger's doubts pending, and today's confirms them."""
+
+    is_converted = False
+
+    def _confirm(self, run, paid):
+        if self.is_converted:
+            run.command = [str(TERCET), *run.command[1:]]
+        super()._confirm(run, paid)
+
+
 class Upgrade:
     def __init__(self, cluster):
-        self.journal = Journal(cluster, "shared", RELEASED)
+        self.journal = SharedJournal(cluster, "shared", RELEASED)
         self.banks = ReturningBanks(random.Random(1), set(), self.journal.accepted)
         self.has_aliases = False
         # The released import's runs, and the payments that they have booked.
@@ -107,6 +122,7 @@ class Upgrade:
         return files
 
     def day(self, is_converted):
+        self.journal.is_converted = is_converted
         self.released_books()
         files = self.today_knows_them() + self.today_books(self.banks.payments(30, 30)) if is_converted else self.today_waits()
         self.use(RELEASED)
