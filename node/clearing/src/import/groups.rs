@@ -38,13 +38,22 @@ pub(super) async fn find(
     back: &Instruction<'_>,
     group: &GroupReturn<'_>,
 ) -> Result<Group, ClientError> {
-    let key = format!("{IMPORT_MESSAGE}-{}", Key::of(&[&Stem::of(back).to_string()]));
+    let stem = Stem::of(back);
+    let key = format!("{IMPORT_MESSAGE}-{}", Key::of(&[&stem.to_string()]));
     let recorded = async || {
         let note = books.named(vec![key.clone()]).await?.pop().and_then(|stored| stored.entry);
         Ok::<Option<Members>, ClientError>(note.and_then(|note| serde_json::from_slice(&note.payload).ok()))
     };
     if let Some(members) = recorded().await? {
         return payments(books, back, group, Some(&members)).await.map(|(group, _)| group);
+    }
+    // One that was rejected as a whole stays one transaction, which gets that answer again.
+    let [own, refused] = [stem.to_string(), stem.refused_for(back.part.rules.order.sender.as_deref())];
+    let answers = books.attempts([&own, &refused].into_iter()).await?;
+    if !answers.of(&own).is_empty() && !back.is_confirmed_by_name()
+        || !answers.of(&refused).is_empty() && !back.is_confirmed()
+    {
+        return Ok(Err(Cause::NoPayment));
     }
     let (found, members) = payments(books, back, group, None).await?;
     if found.is_err() || back.objection.is_some() {
@@ -85,7 +94,9 @@ async fn payments(
         return Ok((Err(Cause::FutureDate), members));
     }
     // Payments of the return's date may have been rolled to the next one.
-    let to = back.date.filter(|date| books.calendar.is_closed(*date));
+    let last = books.named(Vec::from_iter(recorded.map(|it| it.last.clone()))).await?.pop();
+    let to = last.as_ref().and_then(|it| BusinessDate::parse(&it.accounting_date));
+    let to = to.or(back.date.filter(|date| books.calendar.is_closed(*date)));
     let id = Some(back.original.message_id).filter(|id| id.len() <= 140);
     let searched = books.find(id.as_slice(), (None, to)).await?;
     let mut keys = BTreeSet::new();
@@ -107,9 +118,7 @@ async fn payments(
     }
     let found = held::payments(books, books.named(Vec::from_iter(keys)).await?).await?;
     let mut payments = Vec::from_iter(found.into_iter().flat_map(|(.., legs)| legs));
-    let last = recorded
-        .and_then(|it| payments.iter().find(|paid| paid.key == it.last))
-        .map_or(u64::MAX, |paid| paid.seq);
+    let last = last.map_or(u64::MAX, |stored| stored.seq);
     payments.retain(|paid| {
         let is_recorded = |it: &Members| it.accounts.contains(&[paid.debited.clone(), paid.credited.clone()]);
         is_of_message(back.original.message_id, &paid.references.message_id, paid.seq)
@@ -117,6 +126,8 @@ async fn payments(
             && (paid.references.message_id == back.original.message_id || !paid.xml.is_empty())
             && paid.dates[0] <= back.date
             && paid.seq <= last
+            // Its answer names each payment.
+            && !back.part.rules.is_stranger_to(&books.banks.owner(&paid.credited))
             && recorded.map_or_else(|| is_between(back, paid, &books.banks), is_recorded)
             && paid.disagreement(back).is_none()
     });

@@ -222,7 +222,11 @@ impl<'b> Legacy<'b> {
         };
         for slot in slots.iter_mut().filter(is_due) {
             let mut cause = self.listed_rejection(slot.it).await?;
-            if cause.is_none() && slot.draft().is_some() && self.books.settings.all_rules_from > 1 {
+            let is_undecided = matches!(
+                slot.state,
+                State::Drafted(_) | State::Barred(Cause::ChangedRow(_) | Cause::MayRepeat(_))
+            );
+            if cause.is_none() && is_undecided && self.books.settings.all_rules_from > 1 {
                 cause = self.unrecorded_rejection(slot.it).await?;
             }
             cause.into_iter().for_each(|cause| slot.state = State::Barred(cause));

@@ -15,6 +15,7 @@ use super::causes::Cause;
 use super::entries::PAYLOAD_BYTES;
 use super::files::InputFile;
 use super::input::{Content, Instruction, Part, Rules};
+use super::keys::Key;
 use super::report::Report;
 use super::returns::MAX_RETURNS;
 use super::send::Sender;
@@ -150,6 +151,8 @@ impl Run<'_, '_> {
             parts.iter().enumerate().flat_map(|(at, part)| part.transactions().map(move |it| (at, it)));
         // The keys of each part. A second transaction with the same one would get the first one's answer, and look booked.
         let mut seen = vec![HashSet::new(); parts.len()];
+        // The same for the entries of earlier releases, whose keys tell less.
+        let mut known = vec![HashSet::new(); parts.len()];
         while left > 0 {
             let chunk = next_chunk(&mut orders, if pass == Pass::Returns { MAX_RETURNS } else { MAX_DRAFTS });
             let slots = chunk.iter().map(|(at, it)| {
@@ -164,7 +167,10 @@ impl Run<'_, '_> {
             let mut slots = Vec::from_iter(slots);
             let sent = self.sender.decide(&mut slots).await;
             for (slot, (at, transaction)) in slots.into_iter().zip(&chunk) {
-                let State::Decided(outcome) = slot.state else { continue };
+                let State::Decided(mut outcome) = slot.state else { continue };
+                if Key::parse(&outcome.key).is_some() && !known[*at].insert(outcome.key.clone()) {
+                    outcome = Cause::Repeated.into();
+                }
                 self.report.transaction(transaction, &outcome)?;
                 verdicts[*at].extend(self.answers.map(|_| outcome.verdict));
             }

@@ -24,7 +24,7 @@ use super::definitions;
 use super::details::{Details, compare, has_terms_of};
 use super::entries::{Draft, Terms};
 use super::input::Instruction;
-use super::keys::is_imported;
+use super::keys::{Stem, is_imported};
 use super::legacy::Legacy;
 use super::payload::asked_date;
 use super::recall::{answered, outcome_by, recall};
@@ -67,8 +67,10 @@ fn may_be_another(draft: &Draft<'_>, first: &v1::Entry) -> bool {
 
 /// The state of a row that the ledger holds back for an earlier entry.
 fn beside_row<'a>(it: &Instruction<'_>, first: &v1::StoredEntry) -> Option<State<'a>> {
+    let own = Stem::of(it);
     let entry = first.entry.as_ref().filter(|entry| {
-        Origin::of(&entry.key).is_some_and(|origin| origin.form == Form::Row)
+        Origin::of(&entry.key)
+            .is_some_and(|origin| (origin.form, origin.sender) == (Form::Row, own.origin.sender))
             && asked_date(entry) == it.date
             && entry.references.as_ref().is_some_and(|ids| ids.transaction_id == it.tx_id)
             && entry
@@ -77,7 +79,8 @@ fn beside_row<'a>(it: &Instruction<'_>, first: &v1::StoredEntry) -> Option<State
                 .is_some_and(|debit| it.part.rules.banks.owns(it.debited_agent, &debit.account))
     })?;
     Some(match Some(compare(it, entry)).filter(|_| has_terms_of(it, entry)) {
-        Some(details @ Details::Same) => answered(it, first, outcome_by(details, it, first)),
+        // It has come once with its date, and once without.
+        Some(_) if entry.key.contains(&own.hash.to_string()) => answered(it, first, Outcome::known(first)),
         Some(details @ (Details::Changed | Details::Unknown))
             if it.part.rules.order.assumes_same_customers =>
         {
@@ -423,6 +426,7 @@ mod tests {
             _ => None,
         };
         assert_eq!(beside(example()), Some(None));
+        assert_eq!(beside(Transaction { debited_agent: "1001", ..example() }), None);
         assert_eq!(
             beside(Transaction { credited_agent: "CCCCCNGZ", ..example() }),
             Some(Some(Cause::ChangedRow(5)))
