@@ -464,6 +464,8 @@ pub fn mutants(args: &MutantsArgs) -> Result<Verdict> {
             house::run
         } else if recovery::MUTANTS.contains(&mutant) {
             recovery::run
+        } else if super::walk::MUTANTS.contains(&mutant) {
+            super::walk::run
         } else {
             run_plan
         };

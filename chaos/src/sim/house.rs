@@ -54,9 +54,8 @@ use super::{Outcome, Tallied, panics, simulate};
 
 /// The mutants that only this simulation can find.
 #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 14] = [
+pub(super) const MUTANTS: [Mutant; 13] = [
     Mutant::RecordsTrusted,
-    Mutant::ProgramsUnseen,
     Mutant::ReferencesUnclaimed,
     Mutant::AliasPosted,
     Mutant::ConditionsIgnored,

@@ -38,13 +38,14 @@ use crate::report::Verdict;
 
 /// The mutants that only the sequences can find.
 #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 12] = [
+pub(super) const MUTANTS: [Mutant; 13] = [
     Mutant::RejectionForgotten,
     Mutant::TransferTakenForCover,
     Mutant::RepeatedInRequest,
     Mutant::OnlyFirstHoldClaims,
     Mutant::ReturnClaimsPost,
-    Mutant::CopiedIdClaimed,
+    Mutant::DateInIdentity,
+    Mutant::RowLosesCustomer,
     Mutant::RefusedReturnCounts,
     Mutant::SharesDelivered,
     Mutant::FeeIsPayee,

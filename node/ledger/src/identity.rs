@@ -287,6 +287,7 @@ pub fn judge(rule: Rule, new: &Facts, old: &Facts) -> Option<Repetition> {
             }
         }
         Rule::UetrPaid | Rule::ReturnId => Some(Duplicate),
+        Rule::UetrReceived if Mutant::OtherPayerUnseen.is_planted() => None,
         Rule::UetrReceived | Rule::EndToEnd => Some(Doubt),
         Rule::Transaction if differ(new.id, old.id) => None,
         Rule::Transaction if both(Form::Post) && new.sender == old.sender => None,

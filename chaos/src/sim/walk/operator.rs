@@ -107,7 +107,8 @@ impl Walk<'_> {
             self.import(&undated, self.order()).await?;
         }
         for file in self.inbox.clone() {
-            self.confirm(file).await?;
+            self.confirm(file.clone()).await?;
+            self.reject(file).await?;
         }
         Ok(())
     }
@@ -127,6 +128,23 @@ impl Walk<'_> {
             self.import(&[file], import::Order { not_repeated, ..self.order() }).await?;
         }
         due.into_iter().for_each(|(_, at)| self.oracle.check_way_on(at));
+        Ok(())
+    }
+
+    /// Now and then, rejects the pending transactions of a message that their bank does not want.
+    async fn reject(&mut self, file: File) -> Step {
+        let open = (1_usize..)
+            .zip(file.instructions.clone())
+            .filter(|(_, at)| self.oracle.instructions[*at].is_open());
+        let open = Vec::from_iter(open);
+        if open.is_empty() || file.channel != Channel::Message || !self.one_in(4) {
+            return Ok(());
+        }
+        let path = self.path_of(&file);
+        let rejected = open.iter().map(|(position, _)| format!("{}#{position}", path.display())).collect();
+        self.trace.event(format_args!("{} transactions of {} are rejected", open.len(), file.name));
+        self.import(&[file], import::Order { rejected, ..self.order() }).await?;
+        open.into_iter().for_each(|(_, at)| self.oracle.check_rejected(at));
         Ok(())
     }
 

@@ -168,6 +168,14 @@ impl Oracle {
         }
     }
 
+    /// The operator has rejected a pending instruction.
+    pub(super) fn check_rejected(&mut self, at: usize) {
+        self.count("rejections by the operator");
+        if !matches!(self.instructions[at].answer, Some(Answer::Rejected(_))) {
+            self.violation_at("waits", at, "is rejected by the operator, and its bank is not told so");
+        }
+    }
+
     fn accept(&mut self, at: usize, seq: u64, date: &str) {
         let it = self.instructions[at].clone();
         let transfer = &it.transfer;

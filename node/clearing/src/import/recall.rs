@@ -138,6 +138,7 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
             (own.len() + 1, may_learn(it, last).then(|| Box::new(Outcome::known(last))));
     }
     if !found.of(&places.refused).is_empty()
+        && !Mutant::SenderForgotten.is_planted()
         && (!it.is_confirmed() || it.objection == Some(Cause::OtherSender))
     {
         return Some(State::Decided(Outcome { is_known: true, ..Cause::OtherSender.into() }));
