@@ -144,8 +144,8 @@ struct Inquiry<'a> {
     keys: &'a Keys,
     facts: Facts,
     is_hold: bool,
-    /// What all parts of its payment pay together, if it is one.
-    sum_of_parts: Option<u128>,
+    /// What all parts of its payment move together, if it is one.
+    sum_of_parts: Option<&'a SumOfParts>,
     /// The seq of an entry from before the conversion, which is not compared.
     adopted: Option<u64>,
     /// Whether the entry with this seq is of the same request, and may share its references with this one.
@@ -278,7 +278,10 @@ impl Inquiry<'_> {
         for (payer, payee) in pairs.filter(|_| tx_id.or(end_to_end).is_some()).take(PAIRS_MAX) {
             // Another channel may state the amount before or after a fee, or that of all parts.
             let mut amounts = SmallVec::<[_; 3]>::new();
-            let whole = self.sum_of_parts.map(|sum| (payer.currency, sum));
+            let whole = self.sum_of_parts.into_iter().flat_map(|sum| {
+                let credits = sum.credits.get(payee.account).map(|credits| (payee.currency, *credits));
+                [(payer.currency, sum.debits)].into_iter().chain(credits)
+            });
             for (currency, amount) in
                 [payee, payer].map(|it| (it.currency, it.amount)).into_iter().chain(whole)
             {
@@ -409,6 +412,14 @@ fn are_companions(one: &EntryView<'_>, other: &EntryView<'_>) -> bool {
         || Mutant::RepeatedInRequest.is_planted()
 }
 
+/// What the parts of one payment move together. With a fee, its payee gets less than its payer pays.
+#[derive(Default)]
+struct SumOfParts {
+    debits: u128,
+    /// By account.
+    credits: BTreeMap<String, u128>,
+}
+
 /// The claims of one request's entries.
 pub(super) struct Claims<'a, 'p> {
     entries: &'a [HashedEntry<'p>],
@@ -419,8 +430,8 @@ pub(super) struct Claims<'a, 'p> {
     /// Whether the request is all or nothing, so that its entries may share a claim.
     may_share: bool,
     held_returns: Vec<HeldReturn>,
-    /// By TxId: the debits of the parts that have it.
-    sums_of_parts: BTreeMap<&'p str, u128>,
+    /// By TxId.
+    sums_of_parts: BTreeMap<&'p str, SumOfParts>,
     /// What the entry in hand claims if it is booked.
     wanted: Wanted,
     /// The seq and the number of each entry that has made a claim.
@@ -430,10 +441,15 @@ pub(super) struct Claims<'a, 'p> {
 impl<'a, 'p> Claims<'a, 'p> {
     pub(super) fn new(view: &AppendView<'_>, entries: &'a [HashedEntry<'p>]) -> Self {
         let held_return = |clause| if let Clause::HeldReturn(it) = clause { Some(it) } else { None };
-        let mut sums_of_parts = BTreeMap::new();
+        let mut sums_of_parts = BTreeMap::<_, SumOfParts>::new();
         for (id, part) in entries.iter().filter_map(|it| Some((id_of_part(&it.view)?, &it.view))) {
-            let debits = part.postings().filter(|it| it.side == Side::Debit);
-            *sums_of_parts.entry(id).or_default() += debits.map(|it| u128::from(it.amount)).sum::<u128>();
+            let sum = sums_of_parts.entry(id).or_default();
+            for posting in part.postings() {
+                *match posting.side {
+                    Side::Debit => &mut sum.debits,
+                    _ => sum.credits.entry(posting.account.to_owned()).or_default(),
+                } += u128::from(posting.amount);
+            }
         }
         Self {
             entries,
@@ -478,7 +494,7 @@ impl<'a, 'p> Claims<'a, 'p> {
         let is_companion =
             |seq| self.number_of(seq).is_some_and(|at| are_companions(entry, &self.entries[at].view));
         let mut inquiry = Inquiry::new(journal, keys, None, &is_companion);
-        inquiry.sum_of_parts = id_of_part(entry).and_then(|id| self.sums_of_parts.get(id)).copied();
+        inquiry.sum_of_parts = id_of_part(entry).and_then(|id| self.sums_of_parts.get(id));
         inquiry.entry(entry, target, held.and_then(|it| it.name))?;
         let Inquiry { mut found, wanted, .. } = inquiry;
         let before_rules = held.and_then(|it| it.earlier_seq);
