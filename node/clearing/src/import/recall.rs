@@ -107,7 +107,9 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
     };
     let (mut own, mut bar) = (under(&places.dated), None);
     slot.stem = places.stem;
-    if own.is_empty() && it.is_undated() {
+    // A row that states today's date may have been rejected as the duplicate of this one.
+    let is_known_by_uetr = is_given(it.uetr) && !under(&places.undated).is_empty();
+    if it.is_undated() && (own.is_empty() || is_known_by_uetr) {
         // On another date the same row may be meant again. Only a UETR shows that it is not.
         match under(&places.undated) {
             [first, ..] if stored_date(first) != it.date && !is_given(it.uetr) => {
