@@ -120,6 +120,8 @@ struct Walk<'a> {
     holds: Vec<Hold>,
     /// The account to which programs book their fees, and its participant.
     fee_account: (String, &'static str),
+    /// The banks whose own accounts are marked as collecting fees.
+    marked: Vec<&'static str>,
     has_delivered: bool,
 }
 
@@ -207,6 +209,7 @@ pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallie
             inbox: Vec::new(),
             holds: Vec::new(),
             fee_account: Default::default(),
+            marked: Vec::new(),
             has_delivered: false,
         };
         let ended = Box::pin(walk.play(&|| memory.skip(DAY_S))).await;

@@ -238,8 +238,11 @@ impl Walk<'_> {
             self.reword(&mut transfer);
         }
         let channel = match self.channel_for(&transfer) {
-            // Such a row might be the same as that of a later payment.
+            // Such a row might be the same as that of a later payment, or as a rejected one without a date.
             Channel::Rows | Channel::UndatedRows if !is_unique => Channel::Message,
+            Channel::Rows | Channel::UndatedRows if !is_paid && transfer.ids.uetr.is_empty() => {
+                Channel::Message
+            }
             Channel::UndatedRows => Channel::Rows,
             channel => channel,
         };

@@ -179,7 +179,8 @@ impl Walk<'_> {
         once::append(self.context.journals, JOURNAL, entry).await
     }
 
-    /// A program's entry. It uses the accounts of direct members, and charges a fee for some payments.
+    /// A program's entry. It uses the accounts of direct members, and charges a fee for some payments, unless nobody could
+    /// tell it from the payee's credit.
     async fn entry_of(&mut self, it: &mut Instruction) -> Step<v1::Entry> {
         let Transfer { from, to, amount, purpose, ref ids, ref customer, .. } = it.transfer;
         let banks = [from, to].map(|bank| self.oracle.member(bank));
@@ -196,7 +197,7 @@ impl Walk<'_> {
                 if purpose == Purpose::Return(seq) { Relation::Returns } else { Relation::Reverses };
             entry.link = link(relation, paid.entry.unwrap_or_default().key, paid.content_hash);
             entry.set_kind(Kind::Reversal);
-        } else if self.one_in(3) {
+        } else if !self.marked.contains(&banks[1]) && self.one_in(3) {
             let (account, collector) = &self.fee_account;
             entry.postings[0].amount += FEE;
             entry.postings.extend(postings(["", account], FEE, "CNY").pop());

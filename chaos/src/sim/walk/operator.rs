@@ -83,7 +83,10 @@ impl Walk<'_> {
     /// A bank collects the fees from now on. The operator may try to use its only account for that, which the house may refuse.
     pub(super) async fn change_fee_account(&mut self) -> Step {
         let bank = DIRECT[self.below(DIRECT.len())];
-        if self.one_in(4) {
+        // A mark also concerns the fees that are booked and not delivered.
+        if self.one_in(3) && self.holds.is_empty() {
+            self.deliver().await?;
+            self.marked.push(bank);
             return match self.declare(rule(&fee_marking(bank), "", Role::Internal)).await {
                 Err(ClientError::Refused(_)) => Ok(()),
                 marked => marked.map_err(failed("marking an account")),
