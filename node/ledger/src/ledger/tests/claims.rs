@@ -10,7 +10,7 @@ use tercet_proto::v1::{AccountRule, AppendRequest, Entry, Link, References};
 
 use super::clearing_rules::send;
 use super::conversion::{convert, declare};
-use super::production::{BOOKED, House, RULES, account, floor, pay, play, production};
+use super::production::{BOOKED, House, RULES, account, floor, pay, play, production, status};
 use super::support::request;
 use crate::records::fee_marking;
 
@@ -234,15 +234,13 @@ fn a_return_s_id_always_counts_and_a_file_s_return_may_repeat_one_without() {
 #[test]
 fn what_an_indirect_member_has_paid_is_in_doubt_once_it_is_a_direct_one() {
     story(|house| {
-        let alias = |status: Status| {
-            let (participant, role) = ("A".into(), Role::Internal.into());
-            account("alias:E", AccountRule { participant, role, status: status.into(), ..Default::default() })
-        };
+        let (participant, role) = ("A".into(), Role::Internal.into());
+        let alias = AccountRule { participant, role, status: Status::Frozen.into(), ..Default::default() };
         house.expect([
-            (alias(Status::Frozen), BOOKED),
+            (account("alias:E", alias), BOOKED),
             (paid("for-e A C 5 T1"), BOOKED),
             (paid("to-e C A 5 T1"), BOOKED),
-            (alias(Status::Closed), BOOKED),
+            (status("alias:E", Status::Closed), BOOKED),
             (declare("E", Role::Position, "E"), BOOKED),
             (floor("E", "CZK", Some(-100)), BOOKED),
         ]);
