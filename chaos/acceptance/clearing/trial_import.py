@@ -16,7 +16,7 @@ from kit.surroundings import SAMPLES
 def samples_give_their_rows() -> None:
     lines = (SAMPLES / "expected.tsv").read_text().splitlines()[1:]
     expected = list(csv.DictReader(lines, delimiter="\t", quoting=csv.QUOTE_NONE))
-    code, rows = check(*sorted(SAMPLES.glob("*.xml")))
+    code, rows = check(*sorted(SAMPLES.glob("*.xml")), "--time-zone", "Europe/Berlin")
     assert (code, len(rows)) == (2, len(expected)), (code, len(rows))
     for row, wanted in zip(rows, expected, strict=True):
         # The table reads neither the header, which calls one message a test, nor the expiry time of another.

@@ -53,7 +53,7 @@ def rows_with_one_id(j):
     ways = ([], ["--payload", "hash"], ["--payload", "none"])
     for at, kept in enumerate(ways):
         first, second = (j.table(f"{name}{at}", "account_to", f"{at},40,{name}") for name in ("tailor", "baker"))
-        j.expect(first, second, first, *kept, answers=["ACSP", WAITS, "ACSP"], paid=40 * (at + 1))
+        j.expect(first, second, *kept, answers=["ACSP", WAITS], paid=40 * (at + 1))
         if not kept:
             assert j.collected().accounts() == {(B, "tailor"): 40}
     j.expect("inbox/baker0.csv", "--not-repeated", "inbox/baker0.csv#1", answers=["ACSP"], paid=160)

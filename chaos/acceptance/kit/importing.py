@@ -162,6 +162,6 @@ class Journal:
         return [XmlParser().parse(str(path), Document).fito_fipmt_sts_rpt for path in paths]
 
 
-def check(*paths: Path) -> tuple[int, list[Row]]:
-    done = subprocess.run([TERCET, "import", "--check", "--json", *paths], capture_output=True, timeout=120, check=False)
+def check(*words: Path | str) -> tuple[int, list[Row]]:
+    done = subprocess.run([TERCET, "import", "--check", "--json", *words], capture_output=True, timeout=120, check=False)
     return done.returncode, json_lines(done.stdout)
