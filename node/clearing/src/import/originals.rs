@@ -180,6 +180,8 @@ impl Paid {
             || differs(&ids.end_to_end_id, back.end_to_end_id)
             || differs(&ids.transaction_id, back.tx_id)
             || differs(&ids.uetr, back.uetr)
+            // Only a seq is a stronger name.
+            || is_given(back.uetr) && !is_given(&ids.uetr) && stated_seqs(back).all(|seq| seq != self.seq)
             || differs(&ids.clearing_system_reference, back.clearing_system_reference) && !is_seq
             || seqs.any(|seq| seq != self.seq);
         let is_amount = |(amount, code): &(&str, &str)| {

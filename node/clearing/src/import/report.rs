@@ -25,7 +25,7 @@ use crate::text::{counted, printable};
 pub(super) const FAULTS_SHOWN: u64 = 20;
 
 const UNCOMPARED: &str = "it is taken for the booked payment with its references, banks and amount, and is not booked again; their customers \
-    cannot be compared, because the journal has kept too little; later payments of this file may be in the same case";
+    cannot be compared, because its text has changed or the journal has kept too little; later payments of this file may be in the same case";
 
 /// What a line of JSON says of a transaction as its file has it. All values are texts, and empty if the file has none.
 #[derive(Debug, Default, Serialize)]
@@ -422,15 +422,15 @@ fn advice_on_doubt(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
     let named = format!("{}#{}@{}", it.part.file.shown(), it.position, it.digest()).replace('\'', r"'\''");
     Some(match cause {
         Cause::MayRepeat(seq) | Cause::ChangedRow(seq) => format!(
-            "it may repeat seq {seq}: {}. If so, --not-repeated '{named}' books it; if not, --reject '{named}' rejects it",
-            cause.doubt()?
+            "it may repeat seq {seq}: {}. If so, --not-repeated '{named}' books it; if not, --reject '{named}' rejects it{}",
+            cause.doubt()?,
+            if cause == Cause::ChangedRow(seq) {
+                ". If it is that row, and no customer, purpose or id is edited, give --assume-same-customers"
+            } else {
+                ""
+            }
         ),
-        // The rules run again, so this never books what they refuse.
-        Cause::RejectedBefore("AM05") | Cause::Duplicate(_) if !it.uetr.is_empty() && !it.is_confirmed() => {
-            format!(
-                "if that entry is this payment's cover, or a hold that has ended, --not-repeated '{named}' books it"
-            )
-        }
+        Cause::RejectedBefore(_) if outcome.is_known => return None,
         Cause::OtherSender if outcome.is_known => {
             format!(
                 "that was its first answer. If its sender may pay it now, and it is not paid yet, --not-repeated '{named}' books it"

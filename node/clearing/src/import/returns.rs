@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tercet_iso20022::message::{MessageType, Transaction};
+use tercet_ledger::identity::Label;
 use tercet_ledger::payment::strongest_reference;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
@@ -169,7 +170,11 @@ async fn search(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Searc
     entries.extend(books.by_seqs(returns.iter().flat_map(|back| stated_seqs(back))).await?.into_values());
 
     let named = Searched::of(books, entries.clone()).await?;
-    let is_lost = |back: &&&Instruction<'_>| !named.payment(back).is_ok_and(|it| it[0].held.is_none());
+    let is_lost = |back: &&&Instruction<'_>| {
+        !named
+            .payment(back)
+            .is_ok_and(|it| it[0].held.is_none() && Label::of(&it[0].key) != Some(Label::Part))
+    };
     let lost = Vec::from_iter(returns.iter().filter(is_lost).map(|back| &back.transaction));
     if lost.is_empty() {
         return Ok(named);
@@ -244,8 +249,7 @@ fn one_of<'p>(back: &Instruction<'_>, mut payments: Vec<&'p Paid>) -> Result<Vec
         |parts: &[&Paid]| parts.first().is_some_and(|first| parts.iter().all(|it| it.is_part_of_same(first)));
     // What agrees with the return comes before what merely does not say.
     let (named, banks) = (back.original, &back.part.rules.banks);
-    let preferences: [&dyn Fn(&Paid) -> bool; 3] = [
-        &|paid| is_given(back.uetr) && paid.references.uetr == back.uetr,
+    let preferences: [&dyn Fn(&Paid) -> bool; 2] = [
         &|paid| {
             paid.message_type(banks).is_some_and(|kind| named.message_type.starts_with(kind.name()))
                 && is_given(back.uetr)
@@ -342,5 +346,9 @@ mod tests {
             let found = searched.payment(&example_instruction(MessageType::Pacs004, "M", back));
             assert_eq!(found.map(|it| it[0].seq), expected, "{tx_id} {clearing_system_reference}");
         }
+        let back =
+            Transaction { debited_agent: "BBBBCNSH", credited_agent: "AAAACNBJ", uetr: "v", ..example() };
+        let found = searched.payment(&example_instruction(MessageType::Pacs004, "M", back));
+        assert_eq!(found.err(), Some(Cause::WrongReference), "the payment with its TxId lacks its UETR");
     }
 }

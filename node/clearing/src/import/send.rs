@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use tercet_iso20022::message::MessageType;
-use tercet_ledger::identity::{Form, Origin};
+use tercet_ledger::identity::{Form, Label, Origin};
 use tercet_ledger::payment::agrees;
 use tercet_proto::canonical::{EntryResult, Refused};
 use tercet_proto::client::ClientError;
@@ -59,9 +59,10 @@ fn may_be_another(draft: &Draft<'_>, first: &v1::Entry) -> bool {
     }
     let [own, other] = [&draft.entry, first].map(|entry| draft.it.part.rules.banks.parties(entry));
     !is_imported(first)
+        && Label::of(&first.key).is_none()
         && first.references.as_ref().is_some_and(|ids| {
             agrees(draft.it.uetr, &ids.uetr) == Some(true)
-                && (!own.pays_like(&other) || agrees(draft.it.tx_id, &ids.transaction_id) == Some(false))
+                && (!own.has_payee_of(&other) || agrees(draft.it.tx_id, &ids.transaction_id) == Some(false))
         })
 }
 
@@ -129,6 +130,10 @@ impl<'b> Sender<'b> {
             |it: &Instruction<'_>| match (Terms::of(it, &books.calendar, &books.currencies), it.objection) {
                 _ if it.fault.is_some() => Err(Cause::Fault),
                 (Err(_), Some(cause)) => Err(cause),
+                // Its date may have closed while it waited for the operator.
+                (Ok(terms), _) if it.is_confirmed() => {
+                    Ok(Terms { entry_date: books.calendar.today.unwrap_or(terms.entry_date), ..terms })
+                }
                 (terms, _) => terms,
             };
         let is_sought = |slot: &&Slot<'_>| {
