@@ -36,8 +36,9 @@ pub fn write(
     for Notification { account, lines } in notifications {
         account.open(&mut xml, "Ntfctn", heading)?;
         account.write(&mut xml, heading.from);
+        // A notice is written again under its old `MsgId`, so its bytes must not change.
         for line in lines {
-            camt::entry(&mut xml, line, account.digits, ClearingReference::Seq)?;
+            camt::entry(&mut xml, line, account.digits, ClearingReference::OfSender)?;
         }
         xml.text("AddtlNtfctnInf", remark, 500).close("Ntfctn").write_to(out)?;
     }
