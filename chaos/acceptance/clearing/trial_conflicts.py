@@ -72,15 +72,15 @@ def trial(dir):
         assert imported(j, "inbox") == ["RJCT AM04", "ACSP", "ACSP", "PDNG NARR"]
         lines, words = salvage(j, cluster, 6)
         conflicts = dict.fromkeys(["T1", "T2", "hold"], "conflict")
-        assert labels(lines) == conflicts | {"post": "conflict", "cover": "new", "before": "new", "T3": "present", "R1": "import_again", "last": "new"}, labels(lines)
+        assert labels(lines) == conflicts | {"post": "conflict", "cover": "new", "before": "new", "T3": "present", "R1": "conflict", "last": "new"}, labels(lines)
         results = {name: [one["result"] for one in lines[name]["salvage"]["outcomes"].values()] for name in conflicts}
         assert results == {"T1": ["booked", "refused"], "T2": ["refused", "booked"], "hold": ["booked", "refused"]}, results
-        assert words.count("CONFLICT") == 4 and "4 conflicts" in words and "now refused as LIMIT_EXCEEDED" in words, words
+        assert words.count("CONFLICT") == 5 and "5 conflicts" in words and "now refused as LIMIT_EXCEEDED" in words, words
         assert_shown("> salvaged.ndjson", words)
 
         j.tercet("reverse", "--key", lines["T2"]["salvage"]["outcomes"]["now"]["key"])
         out, words = j.tercet("append", "--file", "salvaged.ndjson", "--receipts", "first-receipts.ndjson", code=6)
-        assert "3 appended" in out and "3 conflict" in words, (out, words)
+        assert "3 appended" in out and "4 conflict" in words, (out, words)
         assert_shown("append --file approved.ndjson", words + out)
         # Lines that were written before the refusals do not stop at them either.
         out, words = j.tercet("append", "--file", "-", stdin=stale, code=6)
@@ -91,8 +91,8 @@ def trial(dir):
         assert "LIMIT_EXCEEDED" in j.tercet("append", "--file", "salvaged.ndjson", "--rebook", code=3)[1]
         cap(j, A, 100)
         for turn in range(2):
-            out, _ = j.tercet("append", "--file", "salvaged.ndjson", "--rebook", "--receipts", "receipts.ndjson", code=6)
-            assert f"{0 if turn else 3} appended" in out, out
+            out, _ = j.tercet("append", "--file", "salvaged.ndjson", "--rebook", "--receipts", "receipts.ndjson")
+            assert f"{0 if turn else 4} appended" in out, out
             receipts = {one["key"]: one for one in map(json.loads, (j.dir / "receipts.ndjson").read_text().splitlines())}
             receipt = receipts[lines["T1"]["entry"]["key"]]
             assert (receipt["old"]["seq"], receipt["new"]["key"]) == (lines["T1"]["salvage"]["seq"], receipt["key"] + ":2"), receipt

@@ -41,7 +41,7 @@ def one_amount(node, dir):
     assert re.findall(r"(?:reserved|left) +(\S+)", j.tercet("hold", "show", "HOLD")[0]) == ["50.00"] * 2
     assert "50.00" in delivered(j)
     url = f"{start_console(node.cluster)}journal?journal={j.name}"
-    assert wait_for("the console's list", lambda: re.findall(r'class="amount">([\d.]+)', get(url)[1])) == ["50.00"] * 2
+    assert wait_for("the console's list", lambda: re.findall(r'class="amount">([\d.]+)', get(url)[1]) or None) == ["50.00"] * 2
 
 
 def one_reference(node, dir):

@@ -144,8 +144,10 @@ class Journal:
         """The operator asks the banks about what waits, and confirms one delivery of each true payment that is not `paid`."""
         if run.code != EXIT_IN_PART or not any(status == "PDNG" and line.truth not in paid for line, status in run.statuses()):
             return
-        names = []
-        for row in json_lines(finished(run.command, (0, EXIT_IN_PART), timeout=300).stdout):
+        # A slow link of the run is closed by now.
+        names, command = [], run.command.copy()
+        command[command.index("--endpoint") + 1] = f"127.0.0.1:{self.port}"
+        for row in json_lines(finished(command, (0, EXIT_IN_PART), timeout=300).stdout):
             if WAITS.search(row["why"]):
                 name, position = re.search(r"--not-repeated '(.*?#(\d+)@\w+)'", row["warnings"][-1]).groups()
                 file = run.files[int(Path(row["file"]).stem)]
@@ -155,7 +157,7 @@ class Journal:
                     paid.add(line.truth)
                     names.append(f"--not-repeated={name}")
         if names:
-            run.code = finished([*run.command, *names], None, timeout=300).returncode
+            run.code = finished([*command, *names], (0, EXIT_IN_PART), timeout=300).returncode
 
     def expect(self, lines):
         """These lines were delivered cleanly."""
