@@ -27,13 +27,17 @@ pub(super) fn show(
     };
     let is_degraded = |receipt: &&v1::Receipt| {
         let told = receipt.attestation.as_ref();
-        !receipt.replayed && told.is_some_and(|told| told.degraded && !told.alone) && !is_alone(receipt)
+        receipt.seq > 0
+            && !receipt.replayed
+            && told.is_some_and(|told| told.degraded && !told.alone)
+            && !is_alone(receipt)
     };
     let degraded = response.receipts.iter().filter(is_degraded).count() as u64;
     if degraded > 0 {
         witness.degraded(group, degraded);
     }
-    for receipt in &response.receipts {
+    // A duplicate or a doubt has no seq, and acknowledges nothing.
+    for receipt in response.receipts.iter().filter(|it| it.seq > 0 || it.refused.is_none()) {
         let Some(attestation) = &receipt.attestation else {
             witness.violated(format!("attested: the receipt of seq {} attests nothing", receipt.seq));
             continue;
