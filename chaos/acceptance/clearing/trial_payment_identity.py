@@ -71,6 +71,32 @@ def statuses(j):
         j.expect(j.table("named", "Stage", f"5,16,{stage}", "6,32,on hold"), "--column", "status=Stage", answers=["ACSP", WAITS], paid=29)
 
 
+def rejected_row(j):
+    """A remark does not make a rejected row a new one, and a cancelled line takes no other's id."""
+    file = j.table("first", "remark", "1,5,")
+    j.expect(file, "--reject", file, answers=["RJCT MS03"], paid=0)
+    edited = j.table("first", "remark,status", "1,5,sent again as 1b,", "2,1,,cancelled", "2,1,,new")
+    assert said(json_lines(j.tercet("import", edited, "--json", code=6)[0])) == [WAITS, WAITS, "ACSP"]
+    j.expect(edited, "--not-repeated", f"{edited}#1", answers=["ACSP"] * 3, paid=6)
+
+
+def rejected_group_return(j):
+    """It stays rejected when its payments come. Another does not grow with its message, and a stranger learns nothing from it."""
+
+    def group(name, original, count):
+        header = wrap("MsgId", name) + wrap("NbOfTxs", count) + wrap("GrpRtr", "true") + wrap("IntrBkSttlmDt", j.date) + agent("InstgAgt", B)
+        return j.save(f"{name}.xml", wrap("Document/PmtRtr", wrap("GrpHdr", header) + wrap("OrgnlGrpInf/OrgnlMsgId", original)))
+
+    early = group("early", "m", 1)
+    j.expect(early, "--reject", early, answers=["RJCT MS03"], paid=0)
+    j.expect(j.xml("m", transfer("secret", A, B, 5)), answers=["ACSP"], paid=5)
+    j.expect(early, answers=["RJCT MS03"], paid=5)
+    assert "secret" not in j.tercet("import", group("copy", "m", 1), "--sender", C, "--json", code=6)[0]
+    j.expect(group("true", "m", 1), answers=["ACSP"], paid=0)
+    j.expect(j.xml("m", transfer("later", A, B, 7)), answers=["ACSP"], paid=7)
+    j.expect(group("true", "m", 1), answers=["ACSP"], paid=7)
+
+
 def two_payers(j):
     """A bank gets a UETR once, and may pass it on."""
     files = [j.xml(f"from-{payer}", transfer("1", payer, B, 60, uetr=UETR)) for payer in (C, A)]
@@ -170,7 +196,8 @@ def weak_references(j):
 
 
 STORIES = (
-    undated_file, rows_with_one_id, statuses, two_payers, payee_collects_fees, alias_becomes_a_bank, strangers_copy,
+    undated_file, rows_with_one_id, statuses, rejected_row, rejected_group_return,
+    two_payers, payee_collects_fees, alias_becomes_a_bank, strangers_copy,
     return_by_seq, return_with_its_payments_id, return_of_a_delivery, one_request, hold_of_yesterday, covers, weak_references,
 )
 

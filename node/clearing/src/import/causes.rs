@@ -127,6 +127,8 @@ causes! {
     OtherCustomers: Lasting, "AM05", "a payment with this MsgId and these references is booked, for other customers";
     ChangedMessage: Pending, "NARR",
         "a payment with this MsgId and these references is booked and stands, but its text has changed; do not send it again unless it is another payment";
+    ChangedRejection: Pending, "NARR", "a row with this id, banks and amount was rejected; this one differs only in other columns, and waits for the clearing house",
+        doubt: "its bank may have paid it in another way since";
     ByOperator: Recorded, "MS03", "the clearing house has rejected it; a payment that was accepted before under its references stands";
     RefusedAsTwin: Recorded, "AM05", "a payment with this date and TxId is booked already", doubt: OF_0_3_0;
     RefusedAsTimed: Recorded, "AG03", "a payment with TillTm may have been refused before, and stays refused", doubt: OF_0_3_0;

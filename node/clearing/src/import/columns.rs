@@ -3,7 +3,7 @@
 //!
 //! Invariant: the lists of headers never change, because a row's key has all its other columns.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use tercet_iso20022::table::Payments;
 
@@ -21,17 +21,22 @@ const CUSTOMER_PARTS: &str = "payee payer benefi creditor debtor cdtr dbtr custo
 /// The statuses that ask for the payment.
 const PAY: &str = "new open pending queued ready approved released unpaid unsent todo pay sent submitted 新建 待处理 未处理 待发送 未发送 \
     待支付 未支付 待付款 已批准 已发送 已提交";
+/// These stop a row under one header.
+const STOP_UNDER: [(&str, &str); 2] = [("approved", "no n false 0 否"), ("paid", "yes y true 1 是")];
 /// These stop a row in any column.
-const STOP: &str =
-    "cancelled canceled void voided deleted revoked rejected draft 已取消 取消 作废 已作废 撤销 已撤销";
+const STOP: &str = "cancelled canceled void voided deleted revoked rejected draft hold held 已取消 取消 作废 已作废 撤销 已撤销";
 
 fn is_listed(list: &str, word: &str) -> bool {
     list.split(' ').any(|listed| listed.eq_ignore_ascii_case(word))
 }
 
-/// A header in lower case, with nothing but its letters and digits.
+/// A header in lower case, with nothing but its letters and digits. JSON has escaped the line breaks of a wrapped cell.
 fn plain(header: &str) -> String {
-    header.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), "")
+    header
+        .to_lowercase()
+        .replace(r"\u000a", "")
+        .replace(r"\u000d", "")
+        .replace(|letter: char| !letter.is_alphanumeric(), "")
 }
 
 /// The header without the words that may stand around that of a status.
@@ -94,6 +99,8 @@ fn keep(row: &str, is_kept: impl Fn(&str) -> bool) -> String {
 pub(super) struct Columns {
     /// The headers whose cells decide whether a row is paid.
     statuses: Vec<String>,
+    /// The other headers that have words which stop a row.
+    stops: Vec<(String, &'static str)>,
     /// By line: the JSON of [`without_progress`], if the table has such a column.
     details: HashMap<u32, String>,
 }
@@ -103,16 +110,30 @@ impl Columns {
     pub(super) fn of(table: &Payments, status: Option<&str>) -> Option<Self> {
         let is_status = |header: &&str| {
             let header = plain(header);
-            // `status date` is no status.
-            let is_time = HEADER_SUFFIXES.split(' ').any(|suffix| header.ends_with(suffix));
+            let is_time = HEADER_SUFFIXES.split(' ').any(|suffix| {
+                header
+                    .strip_suffix(suffix)
+                    .is_some_and(|rest| STATUS_PARTS.split(' ').any(|part| rest.ends_with(part)))
+            });
             status.map_or(has_status_word(&header) && !is_time, |named| plain(named) == header)
         };
-        let statuses = Vec::from_iter(table.other_headers().filter(is_status).map(str::to_owned));
-        let progress = Vec::from_iter(table.other_headers().filter(|header| is_progress(header, status)));
+        // As the rows have them, and so escaped.
+        let headers = BTreeSet::from_iter(
+            table.iter().flat_map(|row| cells(table.others(row.line)).map(|(header, _)| header)),
+        );
+        let progress = Vec::from_iter(headers.iter().copied().filter(|header| is_progress(header, status)));
         let rows = table.iter().take_while(|_| !progress.is_empty());
         let details =
             rows.map(|row| (row.line, keep(table.others(row.line), |header| !progress.contains(&header))));
-        (status.is_none() || !statuses.is_empty()).then(|| Self { statuses, details: details.collect() })
+        let stops = |header: &&str| {
+            let (_, words) = STOP_UNDER.into_iter().find(|(known, _)| *known == stem(&plain(header)))?;
+            Some(((*header).to_owned(), words))
+        };
+        (status.is_none() || table.other_headers().any(|header| is_status(&header))).then(|| Self {
+            statuses: headers.iter().copied().filter(is_status).map(str::to_owned).collect(),
+            stops: headers.iter().filter_map(stops).collect(),
+            details: details.collect(),
+        })
     }
 
     /// What a row says of its payment. `others` are all its other columns.
@@ -124,7 +145,11 @@ impl Columns {
     pub(super) fn stop<'a>(&self, others: &'a str, paying: &[String]) -> Option<&'a str> {
         let stops = |(header, cell): &(&str, &str)| {
             let is_status = self.statuses.iter().any(|status| status == header);
-            (if is_status { !is_listed(PAY, cell) } else { is_listed(STOP, cell) })
+            let is_stop = || {
+                is_listed(STOP, cell)
+                    || self.stops.iter().any(|(own, words)| own == header && is_listed(words, cell))
+            };
+            (if is_status { !is_listed(PAY, cell) } else { is_stop() })
                 && !paying.iter().any(|word| word.to_lowercase() == cell.to_lowercase())
         };
         cells(others).find(stops).map(|(_, cell)| cell)
@@ -148,6 +173,10 @@ mod tests {
             ("状态,payee", "已支付,Li", None, Some((Some("已支付"), payee))),
             ("payee,status", "Li,s20", None, Some((None, payee))),
             ("payee,status", "Li,S10", None, Some((Some("S10"), payee))),
+            ("payee,\"Payment\nStatus\"", "Li,on hold", None, Some((Some("on hold"), payee))),
+            ("payee,Status Update", "Li,stopped", None, Some((Some("stopped"), payee))),
+            ("payee,approved,paid", "Li,no,no", None, Some((Some("no"), payee))),
+            ("payee,approved,is paid", "Li,yes,no", None, Some((None, payee))),
             ("state", "NY", None, Some((None, r#"{"state":"NY"}"#))),
             ("state", "Cancelled", None, Some((Some("Cancelled"), r#"{"state":"Cancelled"}"#))),
             ("payee,Step,tax status", "Li,held,exempt", Some("step"), Some((Some("held"), payee))),

@@ -120,6 +120,12 @@ impl std::fmt::Display for Stem {
     }
 }
 
+/// The key of the NOTE which says that a row with these terms was rejected, whatever its other columns were.
+pub(super) fn rejected_row_key(row: &Instruction<'_>) -> String {
+    let (stem, date) = (Stem::with_details(row, ""), row.date.filter(|_| !row.is_undated()));
+    format!("{IMPORT_REJECTED}.row.{}.{}", date.map_or(0, BusinessDate::number), stem.hash)
+}
+
 /// The key as the journal has it, for the attempts from 1 to [`LAST_ATTEMPT`].
 pub(super) fn attempt_key(stem: impl std::fmt::Display, attempt: usize) -> String {
     if attempt > 1 { format!("{stem}:{attempt}") } else { stem.to_string() }

@@ -98,6 +98,14 @@ pub(super) fn payment_keys(it: &Instruction<'_>) -> Vec<String> {
     spellings.map(|(payer, id)| Key::of_payment(it, payer, date, id).old_stem()).collect()
 }
 
+/// The same, and in a journal of such a release those of a month of earlier dates that a row without a date may have been given.
+pub(super) fn keys_to_look_up(it: &Instruction<'_>, is_converted: bool) -> Vec<String> {
+    let is_due = is_converted && it.is_undated() && it.uetr.is_empty() && !it.is_confirmed();
+    let dates = (1..=31).take_while(|_| is_due).filter_map(|back| plus_days(it.date?, -back));
+    let earlier = dates.map(|date| Key::by_tx_id(it.part.kind, it.debited_agent, date, it.tx_id).old_stem());
+    payment_keys(it).into_iter().chain(earlier).collect()
+}
+
 /// What the entries under those keys mean for a payment.
 pub(super) enum Earlier<'s> {
     Answer(&'s v1::StoredEntry, Outcome),
@@ -120,6 +128,8 @@ pub(super) fn earlier<'s>(
         match details {
             _ if entry.kind() != Kind::Payment => {}
             Some(_) if stored.refused.is_some() => refusal = refusal.or(Some(stored)),
+            // The ledger asks whether it is meant again.
+            _ if !is_same_date && it.uetr.is_empty() => {}
             Some(details) if !is_edited => {
                 return Some(Earlier::Answer(stored, reviewed(it, entry, outcome_by(details, it, stored))));
             }

@@ -15,7 +15,7 @@ use super::causes::Cause;
 use super::columns::without_progress;
 use super::details::{Details, compare, has_references_and_amount_of};
 use super::input::Instruction;
-use super::keys::{LAST_ATTEMPT, Stem, is_given};
+use super::keys::{LAST_ATTEMPT, Stem, is_given, rejected_row_key};
 use super::legacy::{self, Earlier};
 use super::slots::{Outcome, Remark, Slot, State};
 use super::verdict::stored_date;
@@ -29,12 +29,14 @@ struct Places {
     undated: Vec<String>,
     /// That of the NOTE which says that this sender must not send it.
     refused: String,
+    /// That of the NOTE which says that a row was rejected before an edit.
+    rejected_row: Option<String>,
     /// Those of releases up to 0.5.0.
     old: Vec<String>,
 }
 
 impl Places {
-    fn of(slot: &Slot<'_>) -> Self {
+    fn of(slot: &Slot<'_>, is_converted: bool) -> Self {
         let (it, order) = (slot.it, &slot.it.part.rules.order);
         let stem = Stem { origin: Origin { date: it.key_date(), ..slot.stem.origin }, ..slot.stem };
         let has_named_status = it.part.is_table() && order.status_column().is_some();
@@ -46,19 +48,33 @@ impl Places {
             dated: stems().map(|stem| stem.to_string()).collect(),
             undated: stems().filter(|_| it.is_undated()).map(|stem| stem.undated().to_string()).collect(),
             refused: stem_of_sender.refused_for(order.sender.as_deref()),
-            old: if it.part.kind == MessageType::Pacs004 { Vec::new() } else { legacy::payment_keys(it) },
+            rejected_row: it.part.is_table().then(|| rejected_row_key(it)),
+            old: if it.part.kind == MessageType::Pacs004 {
+                Vec::new()
+            } else {
+                legacy::keys_to_look_up(it, is_converted)
+            },
         }
     }
 
     fn all(&self) -> impl Iterator<Item = &String> {
-        self.dated.iter().chain(&self.undated).chain(&self.old).chain([&self.refused])
+        self.dated
+            .iter()
+            .chain(&self.undated)
+            .chain(&self.old)
+            .chain([&self.refused])
+            .chain(&self.rejected_row)
     }
 }
 
 /// Decides the open slots that have their answer, and gives the others their keys.
 pub(super) async fn recall(books: &Books<'_>, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
-    let open =
-        Vec::from_iter(slots.iter_mut().filter(|slot| slot.is_open()).map(|slot| (Places::of(slot), slot)));
+    let open = Vec::from_iter(
+        slots
+            .iter_mut()
+            .filter(|slot| slot.is_open())
+            .map(|slot| (Places::of(slot, books.settings.all_rules_from > 1), slot)),
+    );
     let found = books.attempts(open.iter().flat_map(|(places, _)| places.all())).await?;
     for (places, slot) in open {
         if let Some(state) = decide(slot, &places, &found) {
@@ -107,6 +123,7 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
     };
     let (mut own, mut bar) = (under(&places.dated), None);
     slot.stem = places.stem;
+    slot.has_rejected_row = places.rejected_row.iter().any(|key| !found.of(key).is_empty());
     // A row that states today's date may have been rejected as the duplicate of this one.
     let is_known_by_uetr = is_given(it.uetr) && !under(&places.undated).is_empty();
     if it.is_undated() && (own.is_empty() || is_known_by_uetr) {
@@ -145,7 +162,8 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
     {
         return Some(State::Decided(Outcome { is_known: true, ..Cause::OtherSender.into() }));
     }
-    bar.filter(|_| it.objection.is_none()).map(State::Barred)
+    let is_edited = slot.has_rejected_row && !it.is_confirmed();
+    bar.or(is_edited.then_some(Cause::ChangedRejection)).filter(|_| it.objection.is_none()).map(State::Barred)
 }
 
 #[cfg(test)]
@@ -187,7 +205,7 @@ mod tests {
                 example(),
             );
             let mut slot = Slot::new(&it);
-            let (places, found) = (Places::of(&slot), Attempts([(slot.key(), attempts)].into()));
+            let (places, found) = (Places::of(&slot, false), Attempts([(slot.key(), attempts)].into()));
             let status = match decide(&mut slot, &places, &found) {
                 Some(State::Decided(outcome)) => Ok(outcome.verdict.status().code()),
                 _ => Err(slot.attempt),

@@ -421,6 +421,10 @@ fn advice_on_doubt(it: &Instruction<'_>, outcome: &Outcome) -> Option<String> {
     let cause = outcome.verdict.cause?;
     let named = format!("{}#{}@{}", it.part.file.shown(), it.position, it.digest()).replace('\'', r"'\''");
     Some(match cause {
+        Cause::MayRepeat(seq) if it.is_undated() => format!(
+            "it may repeat seq {seq}. If the file is left over from an earlier date, take it out of the inbox. If the row is meant again, \
+             --not-repeated '{named}' books it"
+        ),
         Cause::MayRepeat(seq) | Cause::ChangedRow(seq) => format!(
             "it may repeat seq {seq}: {}. If so, --not-repeated '{named}' books it; if not, --reject '{named}' rejects it{}",
             cause.doubt()?,

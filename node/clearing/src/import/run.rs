@@ -159,6 +159,7 @@ impl Run<'_, '_> {
                 let slot = Slot::new(it);
                 let cause = match &it.fault {
                     Some(fault) if fault.code != FaultCode::NoCurrency => Cause::Fault,
+                    _ if it.objection == Some(Cause::NotToPay) => return slot,
                     _ if !seen[*at].insert((slot.stem.hash, it.key_date())) => Cause::Repeated,
                     _ => return slot,
                 };

@@ -24,7 +24,7 @@ use super::definitions;
 use super::details::{Details, compare, has_terms_of};
 use super::entries::{Draft, Terms};
 use super::input::Instruction;
-use super::keys::{Stem, is_imported};
+use super::keys::{Stem, is_imported, rejected_row_key};
 use super::legacy::Legacy;
 use super::payload::asked_date;
 use super::recall::{answered, outcome_by, recall};
@@ -120,7 +120,30 @@ impl<'b> Sender<'b> {
             })?;
             rest = later;
         }
+        self.mark_rejected_rows(slots).await?;
         Ok(self.drop_remarks_on_returns(slots).await?)
+    }
+
+    /// A row's key has its other columns, so a remark that is added would make a rejected row a new one.
+    async fn mark_rejected_rows(&self, slots: &[Slot<'_>]) -> Result<(), ClientError> {
+        let is_due = |slot: &&Slot<'_>| {
+            let State::Decided(Outcome { verdict, .. }) = &slot.state else { return false };
+            slot.it.part.is_table()
+                && !slot.has_rejected_row
+                && matches!(
+                    verdict.cause,
+                    Some(
+                        Cause::Refused(_)
+                            | Cause::CreditLimit
+                            | Cause::Duplicate(_)
+                            | Cause::ByOperator
+                            | Cause::RejectedBefore(_)
+                    )
+                )
+        };
+        let notes =
+            slots.iter().filter(is_due).map(|slot| self.books.note(rejected_row_key(slot.it), Vec::new()));
+        self.books.append_notes(notes.collect()).await.map(drop)
     }
 
     /// Drafts the new slots, or as many of the first returns as do not depend on each other. Returns how many slots it has passed.

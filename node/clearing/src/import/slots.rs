@@ -73,12 +73,14 @@ pub(super) struct Slot<'a> {
     pub(super) attempt: usize,
     /// The rejection that the operator has lifted. It stands unless the transaction gets an entry.
     pub(super) lifted: Option<Box<Outcome>>,
+    /// Whether the journal says that a row with its terms was rejected.
+    pub(super) has_rejected_row: bool,
     pub(super) state: State<'a>,
 }
 
 impl<'a> Slot<'a> {
     pub(super) fn new(it: &'a Instruction<'a>) -> Self {
-        Self { it, stem: Stem::of(it), attempt: 1, lifted: None, state: State::New }
+        Self { it, stem: Stem::of(it), attempt: 1, lifted: None, has_rejected_row: false, state: State::New }
     }
 
     pub(super) fn key(&self) -> String {
