@@ -43,10 +43,12 @@ impl Places {
         let unnamed = has_named_status.then(|| Stem::with_details(it, &without_progress(it.others, None)));
         let stems = || [stem].into_iter().chain(unnamed);
         let stem_of_sender = if it.is_undated() { stem.undated() } else { stem };
+        // Without an objection, the ledger finds the undated row that a dated one equals.
+        let asks_undated = it.is_undated() || it.part.is_table() && it.objection.is_some();
         Self {
             stem,
             dated: stems().map(|stem| stem.to_string()).collect(),
-            undated: stems().filter(|_| it.is_undated()).map(|stem| stem.undated().to_string()).collect(),
+            undated: stems().filter(|_| asks_undated).map(|stem| stem.undated().to_string()).collect(),
             refused: stem_of_sender.refused_for(order.sender.as_deref()),
             rejected_row: it.part.is_table().then(|| rejected_row_key(it)),
             old: if it.part.kind == MessageType::Pacs004 {
@@ -134,6 +136,12 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
             }
             all => (own, slot.stem) = (all, places.stem.undated()),
         }
+    } else if let ([], all @ [first, ..]) = (own, under(&places.undated))
+        && stored_date(first) == it.date
+        && first.refused.is_none()
+        && !is_note(first)
+    {
+        own = all;
     }
     if let Some(booked) = own.iter().find(|stored| stored.refused.is_none() && !is_note(stored)) {
         let details = match booked.entry.as_ref().filter(|_| it.part.kind != MessageType::Pacs004) {
