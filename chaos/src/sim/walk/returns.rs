@@ -25,6 +25,11 @@ impl Walk<'_> {
         self.choose(seqs).map(|seq| self.oracle.bookings[&seq].clone())
     }
 
+    /// Whether it has credited two accounts that are both marked as collecting fees by now, so that no file can return it.
+    fn is_like_fee(&self, paid: &Booking) -> bool {
+        paid.instruction.fee.is_some() && self.marked.contains(&paid.payee)
+    }
+
     /// The whole payment comes back, without any reference.
     fn undo(&mut self, paid: &Booking, purpose: Purpose) -> Transfer {
         let (from, to, amount) = (paid.payee, paid.payer, paid.instruction.transfer.amount);
@@ -47,7 +52,7 @@ impl Walk<'_> {
         let copies_id = earlier.is_empty() && !payment.ids.instruction_id.is_empty() && self.one_in(3);
         let id = if copies_id { payment.ids.instruction_id.clone() } else { format!("R{}", back.number) };
         back.ids = v1::References { instruction_id: id, ..payment.ids.clone() };
-        let (seq, mut is_faulty) = (paid.seq.to_string(), false);
+        let (seq, mut is_faulty) = (paid.seq.to_string(), self.is_like_fee(&paid));
         match self.below(6) {
             0 => return self.send(Channel::Program, vec![back]).await,
             // It quotes the message that it has collected.
@@ -65,7 +70,7 @@ impl Walk<'_> {
                 };
                 let other = self.oracle.bookings.values().rfind(is_other).unwrap_or(&paid);
                 let ids = other.instruction.transfer.ids.clone();
-                is_faulty = other.seq != paid.seq;
+                is_faulty |= other.seq != paid.seq;
                 back.ids = v1::References {
                     instruction_id: back.ids.instruction_id,
                     clearing_system_reference: seq,
