@@ -11,7 +11,7 @@ use tercet_ledger::conversion::LEVEL as ALL_RULES;
 use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
 
-/// How long the leader may take to register the level that each node speaks now, and to convert the journals.
+/// How long the leader may take to register the level that each node speaks now, and to convert one journal.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -30,9 +30,11 @@ pub(super) async fn to(client: &Client, level: u16, is_migrated: bool) -> Result
         conversion::decide(client, &journal, &AS_BEFORE, "tercet dev keeps what it can").await?;
     }
     raise(client, level).await?;
-    let began = Instant::now();
-    while let Some(journal) = conversion::pending(client).await?.first() {
-        if began.elapsed() > TIMEOUT {
+    let (mut began, mut left) = (Instant::now(), usize::MAX);
+    while let pending @ [journal, ..] = &conversion::pending(client).await?[..] {
+        if pending.len() < left {
+            (began, left) = (Instant::now(), pending.len());
+        } else if began.elapsed() > TIMEOUT {
             return Err(Failure::failed(format!("journal {} is not converted in time", journal.name)));
         }
         tokio::time::sleep(PAUSE).await;
