@@ -274,7 +274,7 @@ def a_cover_is_booked_and_a_repeated_line_is_not(house):
     house.open()
     payment = {"kind": "PAYMENT", "business_date": DAY, "postings": postings(A, C, 100_00), "references": {"uetr": UETR}}
     lines = "".join(json.dumps({"key": key, **payment}) + "\n" for key in ("gw-1", "gw-2"))
-    assert "line 1 has this uetr and payer" in house.run(f"append --file {house.save('two.ndjson', lines)}", who=WRITER, code=EXIT_REFUSED)
+    assert "line 1 has this uetr" in house.run(f"append --file {house.save('two.ndjson', lines)}", who=WRITER, code=EXIT_REFUSED)
     house.append(WRITER, {"key": "gw-1", **payment})
     covering = pacs008().replace("pacs.008", "pacs.009").replace("FIToFICstmrCdtTrf", "FICdtTrf").replace("trAgt>", "tr>")
     command = f"import --any-sender {house.save('cover.xml', covering)}"

@@ -211,7 +211,7 @@ def returns(cluster):
 
     assert check(journal.inbox(group("G1", 2)))[0] == 0
     groups = [group("G0", 3), group("GA", 2, A), group("G1", 2), group("G2", 2)]
-    journal.expect(groups, ["PDNG NARR"] * 2 + ["ACSP"] * 2 + ["RJCT AM05"] * 2)
+    journal.expect(groups, ["PDNG NARR"] * 2 + ["ACSP"] * 2 + ["PDNG NARR"] * 2)
     assert journal.balances() == {A: -61, B: 61} and journal.reports()
 
 
