@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tercet_iso20022::message::{Amount, GroupReturn, minor_units};
 use tercet_iso20022::write::forward::may_have_carried;
-use tercet_proto::canonical::CurrencySpec;
+use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -227,7 +227,6 @@ fn of_one_message(
 
 #[cfg(test)]
 mod tests {
-    use tercet_proto::canonical::BusinessDate;
 
     use super::*;
 

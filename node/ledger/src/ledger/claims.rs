@@ -350,8 +350,9 @@ impl Inquiry<'_> {
             {
                 self.visit(Visit::new(Rule::ReturnId, &[from]), payer_claim(from.name, *name).into())?;
             }
+            // The POSTs of one hold are one payment.
             let parts = [
-                returned.key().as_bytes(),
+                link(returned, Relation::Posts).unwrap_or(returned.key()).as_bytes(),
                 payer.account.as_bytes(),
                 &payer.currency,
                 &payer.amount.to_le_bytes(),
