@@ -35,7 +35,7 @@ pub(super) const MAX_RETURNS: usize = MAX_FIND_REFERENCES / 2;
 pub(super) enum Found {
     Payment(Division),
     /// The entry that an earlier release has made of it.
-    Answer(v1::StoredEntry),
+    Answer(Box<v1::StoredEntry>),
     Nothing(Cause),
 }
 
@@ -118,7 +118,7 @@ pub(super) async fn find(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Res
     let (mut found, mut divided) = (Vec::with_capacity(returns.len()), BTreeSet::new());
     for (back, recorded) in returns.iter().zip(recorded) {
         found.push(match (recorded, back.returned, searched.payment(back)) {
-            (Some(stored), ..) => Found::Answer(stored),
+            (Some(stored), ..) => Found::Answer(Box::new(stored)),
             (_, Some(division), _) => Found::Payment(division.clone()),
             (.., Err(cause)) => Found::Nothing(cause),
             (.., Ok(named)) => {

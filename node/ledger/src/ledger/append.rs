@@ -171,7 +171,6 @@ pub(super) fn append(
 }
 
 /// The claims of a request, by the rules that its journal has.
-#[expect(clippy::large_enum_variant, reason = "there is one, on the stack")]
 enum Claims<'a, 'p> {
     AllRules(claims::Claims<'a, 'p>),
     UniqueReferences(references::Claims<'a, 'p>),
