@@ -32,6 +32,7 @@ PRINTED_BY = {
     "node/cli/src/storage/lineage.rs": ["restore plan"],
     "node/cli/src/storage/replay.rs": ["backup verify", "restore plan"],
     "node/iso20022/src/table": ["import", "reconcile"],
+    "node/iso20022/src/text.rs": ["import", "reconcile"],
     "node/recovery/src/guide": ["takeover"],
     "node/recovery": ["salvage"],
     "node/src/ctl/contexts.rs": ["status"],
