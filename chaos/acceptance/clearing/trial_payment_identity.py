@@ -193,6 +193,7 @@ def weak_references(j):
     """Customers choose an EndToEndId, so its repetition waits. Without any reference, none could be recognised."""
     files = [j.payment(name, wrap("EndToEndId", id)) for name, id in (("first", "E"), ("second", "E"), ("bare", "NOTPROVIDED"))]
     j.expect(*files, answers=["ACSP", WAITS, "RJCT CH21"], paid=100)
+    j.expect(j.payment("corrected", wrap("EndToEndId", "E"), amount=70, message_id="first"), answers=[DUPLICATE], paid=100)
 
 
 STORIES = (

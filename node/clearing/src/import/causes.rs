@@ -124,7 +124,7 @@ causes! {
     CreditLimit: Lasting, "AM23", "it exceeds the receiving bank's limit";
 
     // Earlier transactions.
-    OtherCustomers: Lasting, "AM05", "a payment with this MsgId and these references is booked, for other customers";
+    OtherCustomers: Lasting, "AM05", "a payment with this MsgId and these references is booked, for other customers or another amount";
     ChangedMessage: Pending, "NARR",
         "a payment with this MsgId and these references is booked and stands, but its text has changed; do not send it again unless it is another payment";
     ChangedRejection: Pending, "NARR", "a row with this id, banks and amount was rejected; this one differs only in other columns, and waits for the clearing house",

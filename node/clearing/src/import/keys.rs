@@ -54,6 +54,9 @@ impl Key {
         };
         let (position, paid_on) =
             (if is_named { 0 } else { it.position }, it.original.date.map_or(0, BusinessDate::number));
+        // Only its place in its message names such a payment, so with a corrected amount it must meet the first one's answer.
+        let is_placed = !is_named && !part.is_table() && part.kind != MessageType::Pacs004;
+        let (amount, currency) = if is_placed { (None, String::new()) } else { (amount, currency) };
         let mut rest = format!("{} {currency} {position} {paid_on}", amount.unwrap_or(0));
         let agents =
             [chain.debtor, chain.debtor_agent].into_iter().chain(chain.previous).chain(chain.intermediaries);
@@ -180,6 +183,7 @@ mod tests {
         assert_eq!(row(r#"{"a":"1","B":"2"}"#), row(r#"{"b":"2","A":"1"}"#));
         assert_ne!(row(r#"{"a":"1","b":"2"}"#), row(r#"{"a":"2","b":"1"}"#));
         let unnamed = |position| Transaction { tx_id: "", end_to_end_id: "E", position, ..example() };
+        assert_eq!(stem("M", unnamed(1)), stem("M", Transaction { amount_text: "2", ..unnamed(1) }));
         let back = |position, return_id| {
             Stem::of(&example_instruction(
                 MessageType::Pacs004,
