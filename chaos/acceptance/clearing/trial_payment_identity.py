@@ -184,9 +184,9 @@ def covers(j):
     files = [j.xml(f"m{at}", transfer(str(at), A, B, 10, uetr=uetr)) for at, uetr in enumerate(UETRS)]
     j.expect(files[0], answers=["ACSP"], paid=10)
     j.append(*(pay(A, C, 10_00, key=key, references={"uetr": uetr}) for key, uetr in zip(("tercet-cover:0", "tercet-cover:1", "plain"), UETRS, strict=True)))
-    *_, row = j.expect(*files, answers=["ACSP", "ACSP", DUPLICATE], paid=20)
+    j.expect(*files, answers=["ACSP", "ACSP", DUPLICATE], paid=20)
     assert "KEY_CONFLICT" in j.append(pay(A, C, 10_00, key="tercet-cover:again", references={"uetr": UETR}), code=3)
-    j.expect(*files, "--not-repeated", re.search("--not-repeated '(.*?)'", row["warnings"][-1])[1], answers=["ACSP"] * 3, paid=30)
+    j.expect(*files, "--not-repeated", f"{files[2]}#1", answers=["ACSP"] * 3, paid=30)
 
 
 def weak_references(j):
