@@ -2,7 +2,6 @@
 
 import base64
 import json
-import re
 
 import pytest
 from kit import DAY, NEXT_DAY, Cluster, json_lines
