@@ -25,7 +25,7 @@ struct Places {
     stem: Stem,
     /// Its own key, and the one that it had before its status column was named.
     dated: Vec<String>,
-    /// Those of a row whose file has no date, when it came for the first time.
+    /// Those of a row that came for the first time in a file without a date.
     undated: Vec<String>,
     /// That of the NOTE which says that this sender must not send it.
     refused: String,
@@ -43,12 +43,10 @@ impl Places {
         let unnamed = has_named_status.then(|| Stem::with_details(it, &without_progress(it.others, None)));
         let stems = || [stem].into_iter().chain(unnamed);
         let stem_of_sender = if it.is_undated() { stem.undated() } else { stem };
-        // Without an objection, the ledger finds the undated row that a dated one equals.
-        let asks_undated = it.is_undated() || it.part.is_table() && it.objection.is_some();
         Self {
             stem,
             dated: stems().map(|stem| stem.to_string()).collect(),
-            undated: stems().filter(|_| asks_undated).map(|stem| stem.undated().to_string()).collect(),
+            undated: stems().filter(|_| it.part.is_table()).map(|stem| stem.undated().to_string()).collect(),
             refused: stem_of_sender.refused_for(order.sender.as_deref()),
             rejected_row: it.part.is_table().then(|| rejected_row_key(it)),
             old: if it.part.kind == MessageType::Pacs004 {
