@@ -121,9 +121,11 @@ impl Walk<'_> {
         let due = (1_usize..).zip(file.instructions.clone()).filter(|(_, at)| self.oracle.is_due(*at));
         let (due, mut not_repeated) = (Vec::from_iter(due), Vec::new());
         for &(position, at) in &due {
-            match self.oracle.instructions[at].transfer.original_seq() {
-                Some(_) => self.name_seq(at).await?,
-                None => not_repeated.push(format!("{}#{position}", self.path_of(&file).display())),
+            let transfer = &self.oracle.instructions[at].transfer;
+            if transfer.original_seq().is_some() && transfer.ids.clearing_system_reference.is_empty() {
+                self.name_seq(at).await?;
+            } else {
+                not_repeated.push(format!("{}#{position}", self.path_of(&file).display()));
             }
         }
         if !not_repeated.is_empty() {

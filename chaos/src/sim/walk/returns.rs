@@ -53,8 +53,15 @@ impl Walk<'_> {
         let id = if copies_id { payment.ids.instruction_id.clone() } else { format!("R{}", back.number) };
         back.ids = v1::References { instruction_id: id, ..payment.ids.clone() };
         let (seq, mut is_faulty) = (paid.seq.to_string(), self.is_like_fee(&paid));
+        // An equal return under the payment's id may have been this one, for all that the house knows.
+        let has_twin = self
+            .returns_of(&paid)
+            .any(|it| it.amount == back.amount && it.ids.instruction_id == payment.ids.instruction_id);
         match self.below(6) {
             0 => return self.send(Channel::Program, vec![back]).await,
+            _ if has_twin => {
+                (back.ids.clearing_system_reference, back.uniqueness) = (seq, Uniqueness::Shared)
+            }
             // It quotes the message that it has collected.
             1 | 2 if credit.message.is_some() => {
                 text_of(&credit.text, "TxId").clone_into(&mut back.ids.transaction_id);
