@@ -146,6 +146,24 @@ def return_by_seq(j):
     j.expect(j.xml("returned", back("R1", "2", B, A, 20, more=seq), back("R2", "1", B, A, 5, more=seq)), answers=[WAITS, "ACSP"], paid=65)
 
 
+def return_beside_one_by_seq(j):
+    """Two payments have its TxId, of which another return names one."""
+    (first,) = j.expect(j.table("first", "payee", "1,20,Li"), answers=["ACSP"], paid=20)
+    second = j.table("second", "payee", "1,20,Wang")
+    j.expect(second, "--not-repeated", second, answers=["ACSP"], paid=40)
+    returns = back("R1", "1", B, A, 5, more=wrap("OrgnlClrSysRef", first["seq"])), back("R2", "1", B, A, 7)
+    j.expect(j.xml("returned", *returns), answers=["ACSP", WAITS], paid=35)
+
+
+def returns_of_payment_and_cover(j):
+    """They have one id and one UETR, so the second waits."""
+    j.expect(j.xml("paid", transfer("1", A, B, 10, uetr=UETR)), answers=["ACSP"], paid=10)
+    j.append(pay(A, B, 10_00, key="tercet-cover:1", references={"uetr": UETR, "transaction_id": "2"}))
+    first, second = (j.xml(f"back{tx_id}", back("R", tx_id, B, A, 10, more=wrap("OrgnlUETR", UETR))) for tx_id in "12")
+    j.expect(first, second, answers=["ACSP", WAITS], paid=10)
+    j.expect(second, "--not-repeated", f"{second}#1", answers=["ACSP"], paid=0)
+
+
 def return_with_its_payments_id(j):
     j.expect(j.payment("paid", wrap("InstrId", "same") + wrap("TxId", "1")), j.xml("returned", back("same", "1", B, A, 30)), answers=["ACSP"] * 2, paid=70)
     entry = json.loads(j.tercet("read", "--newest-first", "--limit", 1)[0])["entry"]
@@ -198,7 +216,8 @@ def weak_references(j):
 STORIES = (
     undated_file, rows_with_one_id, statuses, rejected_row, rejected_group_return,
     two_payers, payee_collects_fees, alias_becomes_a_bank, strangers_copy,
-    return_by_seq, return_with_its_payments_id, return_of_a_delivery, one_request, hold_of_yesterday, covers, weak_references,
+    return_by_seq, return_beside_one_by_seq, returns_of_payment_and_cover,
+    return_with_its_payments_id, return_of_a_delivery, one_request, hold_of_yesterday, covers, weak_references,
 )
 
 

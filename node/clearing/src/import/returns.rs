@@ -170,10 +170,13 @@ async fn search(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Searc
     entries.extend(books.by_seqs(returns.iter().flat_map(|back| stated_seqs(back))).await?.into_values());
 
     let named = Searched::of(books, entries.clone()).await?;
+    // Another return's seq may have brought one of several payments that have this one's TxId.
     let is_lost = |back: &&&Instruction<'_>| {
-        !named
-            .payment(back)
-            .is_ok_and(|it| it[0].held.is_none() && Label::of(&it[0].key) != Some(Label::Part))
+        !named.payment(back).is_ok_and(|it| {
+            (is_given(back.uetr) || stated_seqs(back).any(|seq| seq == it[0].seq))
+                && it[0].held.is_none()
+                && Label::of(&it[0].key) != Some(Label::Part)
+        })
     };
     let lost = Vec::from_iter(returns.iter().filter(is_lost).map(|back| &back.transaction));
     if lost.is_empty() {

@@ -66,6 +66,15 @@ fn may_be_another(draft: &Draft<'_>, first: &v1::Entry) -> bool {
         })
 }
 
+/// Whether a return with this id and UETR has given back a payment with another TxId, such as this one's cover.
+fn returns_another(draft: &Draft<'_>, first: &v1::Entry) -> bool {
+    let ids = draft.entry.references.as_ref().zip(first.references.as_ref());
+    draft.it.part.kind == MessageType::Pacs004
+        && may_be_another(draft, first)
+        && ids
+            .is_some_and(|(ours, theirs)| agrees(&ours.transaction_id, &theirs.transaction_id) == Some(false))
+}
+
 /// The state of a row that the ledger holds back for an earlier entry.
 fn beside_row<'a>(it: &Instruction<'_>, first: &v1::StoredEntry) -> Option<State<'a>> {
     let own = Stem::of(it);
@@ -329,6 +338,7 @@ impl<'b> Sender<'b> {
     async fn bar(&self, refused: Vec<(&mut Slot<'_>, Cause)>) -> Result<bool, Failure> {
         let needed = |(slot, cause): &(&mut Slot<'_>, Cause)| match *cause {
             Cause::Duplicate(seq) if slot.it.is_confirmed_by_name() => Some(seq),
+            Cause::Duplicate(seq) if slot.it.part.kind == MessageType::Pacs004 => Some(seq),
             Cause::MayRepeat(seq) if slot.it.part.is_table() => Some(seq),
             _ => None,
         };
@@ -343,6 +353,11 @@ impl<'b> Sender<'b> {
                 {
                     draft.repeats.push(seq);
                     goes_again = true;
+                }
+                (Cause::Duplicate(seq), Some((_, first)), State::Drafted(draft))
+                    if returns_another(draft, first) =>
+                {
+                    slot.state = State::Barred(Cause::MayRepeat(seq));
                 }
                 (Cause::MayRepeat(_), Some((first, _)), _) if slot.it.part.is_table() => {
                     slot.state = beside_row(slot.it, first).unwrap_or(State::Barred(cause));
