@@ -237,10 +237,15 @@ impl Walk<'_> {
         if is_paid && is_alone && transfer.purpose == Purpose::Payment && !transfer.ids.uetr.is_empty() {
             self.reword(&mut transfer);
         }
+        let has_it = |at: &usize| self.oracle.instructions[*at].transfer.number == transfer.number;
+        let is_of_today =
+            self.inbox.iter().any(|file| file.day == self.day && file.instructions.iter().any(has_it));
         let channel = match self.channel_for(&transfer) {
-            // Such a row might be the same as that of a later payment, or as a rejected one without a date.
+            // Such a row might be the same as that of a later payment, or as a rejected one, whose answer is final.
             Channel::Rows | Channel::UndatedRows if !is_unique => Channel::Message,
-            Channel::Rows | Channel::UndatedRows if !is_paid && transfer.ids.uetr.is_empty() => {
+            Channel::Rows | Channel::UndatedRows
+                if !is_paid && (is_of_today || transfer.ids.uetr.is_empty()) =>
+            {
                 Channel::Message
             }
             Channel::UndatedRows => Channel::Rows,

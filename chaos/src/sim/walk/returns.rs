@@ -49,7 +49,15 @@ impl Walk<'_> {
         }
         let mut back = self.undo(&paid, Purpose::Return(paid.seq));
         back.amount = if self.one_in(2) { left } else { payment.amount / 2 };
-        let copies_id = earlier.is_empty() && !payment.ids.instruction_id.is_empty() && self.one_in(3);
+        // A cover has its payment's InstrId, which only one of their returns may take.
+        let is_taken = self
+            .oracle
+            .instructions
+            .iter()
+            .map(|it| &it.transfer)
+            .any(|it| it.original_seq().is_some() && it.ids.instruction_id == payment.ids.instruction_id);
+        let copies_id =
+            earlier.is_empty() && !is_taken && !payment.ids.instruction_id.is_empty() && self.one_in(3);
         let id = if copies_id { payment.ids.instruction_id.clone() } else { format!("R{}", back.number) };
         back.ids = v1::References { instruction_id: id, ..payment.ids.clone() };
         let (seq, mut is_faulty) = (paid.seq.to_string(), self.is_like_fee(&paid));
