@@ -198,6 +198,10 @@ impl Script {
                 let third = BANKS.into_iter().find(|bank| ![payment.from, payment.to].contains(bank));
                 payment.fee = third.map(|bank| (bank, rng.random_range(1..50)));
             }
+            // These fees go to ordinary accounts, and a bank that is paid twice under one UETR raises a doubt.
+            if let Some(last) = payments.last_mut().filter(|last| last.uetr == payment.uetr) {
+                last.fee.take_if(|(bank, _)| payment.credits().any(|(to, _)| to == *bank));
+            }
             payments.push(payment);
         }
         let earlier = self.sessions.last().map_or(&[][..], |session| &session.payments);
