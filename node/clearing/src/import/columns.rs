@@ -185,8 +185,10 @@ mod tests {
         ] {
             let file = format!("id,date,from,to,amount,currency,{headers}\n1,2026-01-05,A,B,1,CNY,{row}\n");
             let table = read_whole_payments(file.as_bytes(), &Options::default(), &[]).unwrap();
-            let (columns, others) = (Columns::of(&table, named), table.others(2));
-            let found = columns.as_ref().map(|it| (it.stop(others, &["S20".into()]), it.details(2, others)));
+            let line = table.iter().next().unwrap().line;
+            let (columns, others) = (Columns::of(&table, named), table.others(line));
+            let found =
+                columns.as_ref().map(|it| (it.stop(others, &["S20".into()]), it.details(line, others)));
             assert_eq!(found, expected, "{headers}");
             assert!(expected.is_none_or(|(_, details)| without_progress(others, named) == details));
         }
