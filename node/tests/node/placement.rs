@@ -115,6 +115,14 @@ async fn geo_is_refused_without_the_remote_city_and_goes_on_at_once_when_it_is_b
     cluster.stop().await;
 }
 
+async fn wait_until_geo_is_refused(cluster: &Cluster) {
+    wait_for("the leader knows that the remote city is away", || async {
+        let status = cluster.status_of(&cluster.leader().await).await?;
+        status.groups.first()?.classes.iter().any(|class| class.refused).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_raised_class_holds_for_later_entries_and_hides_no_earlier_one() {
     let mut cluster = Cluster::start().await;
@@ -129,12 +137,13 @@ async fn a_raised_class_holds_for_later_entries_and_hides_no_earlier_one() {
         body: Some(v1::entry::Body::Amendment(Box::new(raise))),
         ..payment("raise", 1)
     };
-    client.append(request(vec![amendment])).await.expect("it has class city itself");
-    wait_for("the leader knows that the remote city is away", || async {
-        let status = cluster.status_of(&cluster.leader().await).await?;
-        status.groups.first()?.classes.iter().any(|class| class.refused).then_some(())
-    })
-    .await;
+    wait_until_geo_is_refused(&cluster).await;
+    let hasty = client.append(request(vec![amendment.clone()])).await;
+    hasty.expect_err("it would stop the payments");
+    cluster.start_node("c1").await;
+    wait_for("the raise", || async { client.append(request(vec![amendment.clone()])).await.ok() }).await;
+    cluster.stop_node("c1").await;
+    wait_until_geo_is_refused(&cluster).await;
     once(&cluster, "j", "refused").await.expect_err("the remote city is away");
     let leader = cluster.leader().await;
     cluster.stop_node(&leader).await;
