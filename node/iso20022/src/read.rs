@@ -18,7 +18,7 @@ use std::io::{self, Cursor, Read};
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use decode::declared_encoding;
+pub use decode::is_also_utf8;
 pub use error::{Cause, FileError, MAX_ATTRIBUTES, MAX_DEPTH, MAX_FILE_BYTES, MAX_TEXT_BYTES};
 
 use crate::message::{Message, OtherMessage};

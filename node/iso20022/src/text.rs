@@ -87,34 +87,9 @@ pub(crate) fn line_ends(text: &[u8]) -> u32 {
     u32::try_from((0..text.len()).filter(ends_line).count()).unwrap_or(u32::MAX - 1)
 }
 
-/// Whether a file that states no encoding is valid UTF-8, and would be another text in the given one.
-#[must_use]
-pub fn is_also_utf8(bytes: &[u8], given: Encoding) -> bool {
-    given.0 != UTF_8
-        && !bytes.is_ascii()
-        && str::from_utf8(bytes).is_ok_and(|text| !text.starts_with('\u{feff}'))
-        && crate::read::declared_encoding(bytes) == Ok(None)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_unmarked_utf8_beyond_ascii_has_two_readings() {
-        let chinese = "gb18030".parse().unwrap();
-        for (bytes, expected) in [
-            ("id,工商".as_bytes(), true),
-            ("<?xml version='1.0'?><a>工商</a>".as_bytes(), true),
-            ("<?xml version='1.0' encoding='UTF-8'?><a>工商</a>".as_bytes(), false),
-            ("\u{feff}id,工商".as_bytes(), false),
-            (b"id,name", false),
-            (b"id,\xb9\xa4\xc9\xcc", false),
-        ] {
-            assert_eq!(is_also_utf8(bytes, chinese), expected, "{bytes:?}");
-            assert!(!is_also_utf8(bytes, Encoding(UTF_8)));
-        }
-    }
 
     #[test]
     fn a_misreading_is_that_of_the_same_bytes() {

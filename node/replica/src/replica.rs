@@ -64,6 +64,7 @@ use std::sync::{Arc, OnceLock};
 use futures::future::{BoxFuture, join_all};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
+use tercet_proto::text::quote;
 use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime, Membership, Topology};
 use tercet_storage::index::Index;
 use tercet_storage::mutants::Mutant;
@@ -508,6 +509,12 @@ pub(crate) async fn durable(submit: impl FnOnce(Done) -> Result<(), LogError>) -
     let (tx, rx) = oneshot::channel();
     submit(Box::new(move |result| drop(tx.send(result))))?;
     rx.await.unwrap_or(Err(LogError::Closed))
+}
+
+/// JOURNAL_NOT_FOUND.
+#[must_use]
+pub fn journal_not_found(journal: &str) -> Refusal {
+    Refusal::new(Reason::JournalNotFound, "journal", format!("there is no journal {}", quote(journal)))
 }
 
 /// Converts an error of reading an entry into a refusal. A transient error becomes a reason that lets the caller retry.

@@ -64,7 +64,7 @@ const OWN_WRITERS: &[(&str, &str)] = &[
     ("node/clearing/src/deliver/publish.rs", "the same for the banks' folders"),
 ];
 
-/// The modules of the node, from the bottom up: each knows only those before it.
+/// The modules of the node, from the bottom up: each knows only those before it. A name that two crates have begins with its folder.
 const LAYERS: &[&str] = &[
     "compiler",
     "html",
@@ -89,6 +89,7 @@ const LAYERS: &[&str] = &[
     "copy_on_write",
     "placement",
     "records",
+    "ledger/identity",
     "floors",
     "conversion",
     "doubts",
@@ -253,9 +254,11 @@ fn the_product_writes_files_through_the_durable_writer() {
 
 #[test]
 fn modules_of_the_node_know_only_those_below_them() {
-    let layer = |name: &str| LAYERS.iter().position(|layer| *layer == name);
+    let place = |name: &str| LAYERS.iter().position(|layer| *layer == name);
     let mut strays = Vec::new();
     for (path, text) in all_sources() {
+        let package = path.split('/').nth(1).unwrap_or("");
+        let layer = |name: &str| place(&format!("{package}/{name}")).or_else(|| place(name));
         let crates = ["node/ledger/src/", "node/replica/src/", "node/server/src/", "node/src/"];
         let Some(inner) = crates.iter().find_map(|sources| path.strip_prefix(sources)) else { continue };
         let own = inner.split(['/', '.']).next().unwrap_or("");

@@ -5,8 +5,7 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 
-use super::files::UETR;
-
+pub(super) const UETR: &str = "7e2ce700-0000-4000-8000-000000000001";
 /// The first word of a sequence whose payment has no UETR.
 const NO_UETR: &str = "no-uetr ";
 

@@ -7,7 +7,6 @@ use crate::sim::house::typed;
 /// The account that collects fees.
 pub(super) const SWITCH: &str = "SWITCH";
 
-pub(super) const UETR: &str = "7e2ce700-0000-4000-8000-000000000001";
 const OTHER_UETR: &str = "7e2ce700-0000-4000-8000-000000000002";
 /// The account of the customer who is paid.
 pub(super) const CUSTOMER: &str = "6200001";

@@ -19,8 +19,8 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use super::Played;
-use super::events::{Event, Legs, Sequence};
-use super::files::{self, AMOUNT, CUSTOMER, SWITCH, UETR};
+use super::events::{Event, Legs, Sequence, UETR};
+use super::files::{self, AMOUNT, CUSTOMER, SWITCH};
 use super::oracle::{Answer, Instruction, Oracle, fee_on};
 use crate::sim::bank_files::{A, B, C, D, collect_credits};
 use crate::sim::house::opening::{postings, wide_cap};

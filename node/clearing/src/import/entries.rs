@@ -16,8 +16,6 @@ use super::input::Instruction;
 use super::keys::share_key;
 use super::paid::{Division, Paid};
 use super::payload;
-use super::slots::Outcome;
-use super::verdict::Verdict;
 
 /// A request ends with the entry whose payload reaches this sum.
 pub(super) const PAYLOAD_BYTES: usize = 1 << 20;
@@ -166,19 +164,6 @@ impl<'a> Draft<'a> {
     /// Whether it needs a request of its own.
     pub(super) fn goes_alone(&self) -> bool {
         self.is_of_parts || !self.repeats.is_empty()
-    }
-
-    /// What a receipt with a seq says of it.
-    pub(super) fn outcome(&self, receipt: v1::Receipt) -> Outcome {
-        let v1::Receipt { seq, key, recorded_at_us, session, accounting_date, refused, .. } = receipt;
-        let stored = v1::StoredEntry { seq, recorded_at_us, accounting_date, refused, ..Default::default() };
-        Outcome {
-            verdict: Verdict::of_entry(&stored, Some(self.date)),
-            key,
-            session,
-            is_known: false,
-            remark: None,
-        }
     }
 }
 

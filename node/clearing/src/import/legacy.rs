@@ -19,8 +19,7 @@ use super::details::{Details, compare, has_terms_of};
 use super::input::Instruction;
 use super::keys::{Key, is_given};
 use super::payload::asked_date;
-use super::recall::outcome_by;
-use super::slots::{Outcome, Remark, Slot, State};
+use super::slots::{Outcome, Remark, Slot, State, outcome_by};
 use crate::participants::bank_name;
 use crate::records::{IMPORT_CLAIM, IMPORT_REJECTED, IMPORTED};
 

@@ -17,7 +17,7 @@ use super::details::{Details, compare, has_references_and_amount_of};
 use super::input::Instruction;
 use super::keys::{LAST_ATTEMPT, Stem, is_given, rejected_row_key};
 use super::legacy::{self, Earlier};
-use super::slots::{Outcome, Remark, Slot, State};
+use super::slots::{Outcome, Slot, State, outcome_by};
 use super::verdict::stored_date;
 
 /// The keys under which a transaction's answer may lie.
@@ -101,18 +101,6 @@ pub(super) fn may_learn(it: &Instruction<'_>, stored: &v1::StoredEntry) -> bool 
 /// The state of a transaction that has this answer.
 pub(super) fn answered<'a>(it: &Instruction<'_>, stored: &v1::StoredEntry, outcome: Outcome) -> State<'a> {
     if may_learn(it, stored) { State::Decided(outcome) } else { State::Barred(Cause::OtherSender) }
-}
-
-/// The answer to a payment that has the key of a booked entry. A message's key does not have its customers.
-pub(super) fn outcome_by(details: Details, it: &Instruction<'_>, stored: &v1::StoredEntry) -> Outcome {
-    match details {
-        Details::Same => Outcome::known(stored),
-        Details::Different => Cause::OtherCustomers.into(),
-        Details::Changed if !it.part.rules.order.assumes_same_customers => Cause::ChangedMessage.into(),
-        Details::Changed | Details::Unknown => {
-            Outcome { remark: Some(Remark::Uncompared), ..Outcome::known(stored) }
-        }
-    }
 }
 
 /// None: its state stays.

@@ -27,9 +27,9 @@ use super::input::Instruction;
 use super::keys::{Stem, is_imported, rejected_row_key};
 use super::legacy::Legacy;
 use super::payload::asked_date;
-use super::recall::{answered, outcome_by, recall};
+use super::recall::{answered, recall};
 use super::returns::{self, Found};
-use super::slots::{Outcome, Remark, Slot, State};
+use super::slots::{Outcome, Remark, Slot, State, outcome_by};
 use super::verdict::Verdict;
 use crate::failure::{Failure, FailureKind};
 
@@ -287,7 +287,9 @@ impl<'b> Sender<'b> {
                 for (slot, receipt) in open.into_iter().zip(response.receipts) {
                     let refused = receipt.refused.as_ref().filter(|_| receipt.seq == 0);
                     match (refused.map(|it| repetition(&it.reason, it.metadata.get("seq"))), &slot.state) {
-                        (None, State::Drafted(draft)) => slot.state = State::Decided(draft.outcome(receipt)),
+                        (None, State::Drafted(draft)) => {
+                            slot.state = State::Decided(Outcome::of_receipt(draft, receipt))
+                        }
                         (None, State::Barred(cause)) => slot.state = State::Decided((*cause).into()),
                         (Some(Some(cause)), State::Drafted(_)) => repetitions.push((slot, cause)),
                         _ => {}

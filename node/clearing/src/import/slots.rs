@@ -3,6 +3,7 @@
 use tercet_proto::v1;
 
 use super::causes::Cause;
+use super::details::Details;
 use super::entries::Draft;
 use super::input::Instruction;
 use super::keys::{Stem, attempt_key};
@@ -45,12 +46,37 @@ impl Outcome {
         let remark = undone.filter(|seq| *seq > 0).map(Remark::Reversed);
         Self { verdict, key: key.unwrap_or_default(), session: stored.session, is_known: true, remark }
     }
+
+    /// What a receipt with a seq says of a draft.
+    pub(super) fn of_receipt(draft: &Draft<'_>, receipt: v1::Receipt) -> Self {
+        let v1::Receipt { seq, key, recorded_at_us, session, accounting_date, refused, .. } = receipt;
+        let stored = v1::StoredEntry { seq, recorded_at_us, accounting_date, refused, ..Default::default() };
+        Self {
+            verdict: Verdict::of_entry(&stored, Some(draft.date)),
+            key,
+            session,
+            is_known: false,
+            remark: None,
+        }
+    }
 }
 
 impl From<Cause> for Outcome {
     fn from(cause: Cause) -> Self {
         let verdict = Verdict::unrecorded(cause);
         Self { verdict, key: String::new(), session: 0, is_known: false, remark: None }
+    }
+}
+
+/// The answer to a payment that has the key of a booked entry. A message's key does not have its customers.
+pub(super) fn outcome_by(details: Details, it: &Instruction<'_>, stored: &v1::StoredEntry) -> Outcome {
+    match details {
+        Details::Same => Outcome::known(stored),
+        Details::Different => Cause::OtherCustomers.into(),
+        Details::Changed if !it.part.rules.order.assumes_same_customers => Cause::ChangedMessage.into(),
+        Details::Changed | Details::Unknown => {
+            Outcome { remark: Some(Remark::Uncompared), ..Outcome::known(stored) }
+        }
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) fn behind_blocks(mut text: &str) -> &str {
 }
 
 /// The encoding that the declaration names. Behind a byte order mark it does not count, because an editor leaves it as it is.
-pub(crate) fn declared_encoding(bytes: &[u8]) -> Result<Option<Encoding>, Cause> {
+fn declared_encoding(bytes: &[u8]) -> Result<Option<Encoding>, Cause> {
     let head = match bytes {
         _ if encoding_rs::Encoding::for_bom(bytes).is_some() => return Ok(None),
         // A declaration in UTF-16, and the mark of GB18030.
@@ -64,6 +64,15 @@ pub(crate) fn declared_encoding(bytes: &[u8]) -> Result<Option<Encoding>, Cause>
     let named: Encoding = label.parse().map_err(|_| Cause::UnknownEncoding(quote(label)))?;
     // A declaration that can be read in single bytes is in UTF-8, although writers into strings say UTF-16.
     Ok(Some(Encoding(named.0.output_encoding())))
+}
+
+/// Whether a file that states no encoding is valid UTF-8, and would be another text in the given one.
+#[must_use]
+pub fn is_also_utf8(bytes: &[u8], given: Encoding) -> bool {
+    given.0 != UTF_8
+        && !bytes.is_ascii()
+        && str::from_utf8(bytes).is_ok_and(|text| !text.starts_with('\u{feff}'))
+        && declared_encoding(bytes) == Ok(None)
 }
 
 /// The text of a whole file. `given` is the encoding of one that states none.
@@ -125,4 +134,25 @@ pub(super) fn line_ends(bytes: &[u8]) -> u32 {
 /// An error in the line in which these first bytes of a text end.
 pub(super) fn at_end_of(bytes: &[u8], cause: Cause) -> FileError {
     FileError { line: Some(line_ends(bytes) + 1), cause }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unmarked_utf8_beyond_ascii_has_two_readings() {
+        let chinese = "gb18030".parse().unwrap();
+        for (bytes, expected) in [
+            ("id,工商".as_bytes(), true),
+            ("<?xml version='1.0'?><a>工商</a>".as_bytes(), true),
+            ("<?xml version='1.0' encoding='UTF-8'?><a>工商</a>".as_bytes(), false),
+            ("\u{feff}id,工商".as_bytes(), false),
+            (b"id,name", false),
+            (b"id,\xb9\xa4\xc9\xcc", false),
+        ] {
+            assert_eq!(is_also_utf8(bytes, chinese), expected, "{bytes:?}");
+            assert!(!is_also_utf8(bytes, Encoding(UTF_8)));
+        }
+    }
 }

@@ -3,95 +3,26 @@
 //! Invariants: an account's side, role and participant never change once it has a role; no account is ever removed; participants are numbered from 1 in an order
 //! that nothing depends on.
 
+mod account;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
 use tercet_proto::canonical::{AccountLimit, AccountRuleView, CurrencySpec, Reader, Refused};
-use tercet_proto::limits::{MAX_PARTICIPANTS, NO_CEILING, NO_FLOOR};
+use tercet_proto::limits::{MAX_PARTICIPANTS, NO_FLOOR};
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::posting::Side;
 
+pub use self::account::Account;
 use super::balances::Terms;
 use super::store::{self, LedgerError};
 use crate::floors::DefaultFloors;
 use crate::payment::Purpose;
 use crate::records::{self, Aliases, FeeAccounts, ReservedAccounts};
-
-/// A declared account.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Account {
-    normal_side: Side,
-    /// Unspecified: it was opened by a posting, before its journal was converted.
-    role: Role,
-    status: Status,
-    /// The last status that a clearing operator has given a CUSTOMER account. Writers cannot lift it.
-    operators_status: Status,
-    participant: u32,
-    /// By currency.
-    limits: Vec<AccountLimit>,
-    /// Sequence number of the entry that has declared it.
-    pub declared_seq: u64,
-    /// Sequence number of the entry that has changed it last.
-    pub changed_seq: u64,
-}
-
-impl Account {
-    /// An account that has balances when the amendment `seq` converts its journal, and was never declared.
-    pub(super) const fn without_role(seq: u64) -> Self {
-        Self {
-            normal_side: Side::Credit,
-            role: Role::Unspecified,
-            status: Status::Open,
-            operators_status: Status::Unspecified,
-            participant: 0,
-            limits: Vec::new(),
-            declared_seq: seq,
-            changed_seq: seq,
-        }
-    }
-
-    pub(super) fn limit(&self, currency: [u8; 3]) -> AccountLimit {
-        self.limits.iter().find(|limit| limit.currency == currency).copied().unwrap_or_default()
-    }
-
-    /// Replaces both its limits in a currency.
-    pub(super) fn set_limit(&mut self, limit: AccountLimit) {
-        self.limits.retain(|known| known.currency != limit.currency);
-        if limit.floor.is_some() || limit.ceiling.is_some() {
-            self.limits.push(limit);
-        }
-        self.limits.sort_unstable_by_key(|limit| limit.currency);
-    }
-
-    /// Its limits in a currency after a change that keeps what it does not name.
-    fn merged(&self, change: AccountLimit) -> AccountLimit {
-        let known = self.limit(change.currency);
-        let ceiling = change.ceiling.or(known.ceiling).filter(|ceiling| *ceiling != NO_CEILING);
-        AccountLimit { floor: change.floor.or(known.floor), ceiling, ..change }
-    }
-
-    /// Whether it can be used, and nobody has set its floor in a currency.
-    pub(super) fn lacks_floor(&self, currency: [u8; 3]) -> bool {
-        !self.is_closed() && self.limit(currency).floor.is_none()
-    }
-
-    pub(super) const fn operators_status(&self) -> Status {
-        self.operators_status
-    }
-
-    pub(super) const fn role(&self) -> Role {
-        self.role
-    }
-
-    /// Whether it is closed.
-    pub(super) fn is_closed(&self) -> bool {
-        self.status == Status::Closed
-    }
-}
 
 /// The declared accounts of a journal.
 pub(super) struct Accounts {

@@ -25,6 +25,7 @@ use super::journal::Journal;
 use super::key_record::{CONTENT_BYTES, KeyRecord};
 use super::keys::{JournalKey, Keys, READ_AHEAD};
 use super::references::{self, Obstacle, Resolved};
+use super::repeated::Repeated;
 use super::store::LedgerError;
 use super::wording::{RefusedEntry, after_earlier_entries};
 
@@ -363,7 +364,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         let within = |refusal: Refusal| refusal.within(&format!("entries[{number}]"));
         match obstacle {
             None => return Ok(false),
-            Some(Obstacle::Repeats(first @ claims::Repeated { seq, .. })) if self.view.records_refusals() => {
+            Some(Obstacle::Repeats(first @ Repeated { seq, .. })) if self.view.records_refusals() => {
                 let outcome = if first.is_duplicate() {
                     EntryOutcome::Conflict { seq }
                 } else {

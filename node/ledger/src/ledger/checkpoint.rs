@@ -15,7 +15,7 @@ use tercet_storage::table::TableError;
 
 use super::Ledger;
 use super::accounts::Accounts;
-use super::adoption::Adoption;
+use super::adoption_batch::Adoption;
 use super::balances::{BalanceLog, Terms, Totals, split};
 use super::catalog::{Catalog, each};
 use super::days::SessionRecord;

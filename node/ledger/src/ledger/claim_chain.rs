@@ -5,14 +5,18 @@
 //! Invariants: generations have no gap, so the newest is found in logarithmic time; a hold that has ended with nothing posted never counts
 //! again; a record from before level 6 counts, without facts.
 
+use std::collections::BTreeSet;
+
 use smallvec::SmallVec;
 
+use super::Ledger;
 use super::journal::Journal;
 use super::key_record::{CONTENT_BYTES, KeyRecord};
 use super::keys::{JournalKey, Keys, Marker, MarkerKind};
-use super::references::{OF_A_HOLD, hold_counts};
+use super::references::{OF_A_HOLD, hold_counts, payer_claim};
 use super::store::LedgerError;
 use crate::identity::Facts;
+use crate::payment;
 
 /// In the first byte of a record: it has facts and a link; its entry is a hold.
 const HAS_FACTS: u8 = 128;
@@ -129,5 +133,28 @@ impl Chain {
         later: &Claimant,
     ) -> Result<Option<Claimant>, LedgerError> {
         self.below(journal, keys, later.link)
+    }
+}
+
+impl Ledger {
+    /// The seqs of the entries by which participants have paid a UETR, on any date. Holds that have ended unpaid are left out.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn users_of_uetr(&self, journal: &str, uetr: &str) -> Result<BTreeSet<u64>, LedgerError> {
+        let (mut seqs, name) = (BTreeSet::new(), payment::payment_name(uetr, false));
+        let Some(journal) = self.journal(journal) else { return Ok(seqs) };
+        for participant in
+            journal.accounts.participants().iter().map(|name| crate::records::canonical_name(name))
+        {
+            let mut chain = Chain::from(payer_claim(participant, name));
+            let length = chain.end(journal, &self.keys)?.length;
+            let mut next = chain.below(journal, &self.keys, length)?;
+            while let Some(claimant) = next {
+                seqs.insert(claimant.seq);
+                next = chain.before(journal, &self.keys, &claimant)?;
+            }
+        }
+        Ok(seqs)
     }
 }

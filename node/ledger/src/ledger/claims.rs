@@ -4,26 +4,25 @@
 //! Invariants: a refused entry claims nothing; the work for an entry does not grow with the number of earlier ones that share a name,
 //! unless its request lists them; a claim of `references.rs` still counts.
 
+mod banks;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use smallvec::{SmallVec, smallvec};
-use tercet_proto::canonical::{EntryView, HashedEntry, PostingView};
-use tercet_proto::reason::Reason;
-use tercet_proto::refusal::{Cause, Refusal};
+use smallvec::SmallVec;
+use tercet_proto::canonical::{EntryView, HashedEntry};
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 use tercet_storage::mutants::Mutant;
 
-use super::Ledger;
+use self::banks::{Spelling, banks, spellings};
 use super::claim_chain::{Chain, Claimant, content};
 use super::command::{AppendView, Clause, HeldReturn};
 use super::journal::Journal;
 use super::key_record::{CONTENT_BYTES, KeyRecord};
 use super::keys::{JournalKey, Keys, MarkerKind};
-use super::references::{
-    Obstacle, Resolved, linked_claim, parties, payer_claim, position_participant, posted_marker,
-};
+use super::references::{Obstacle, Resolved, linked_claim, payer_claim, posted_marker};
+use super::repeated::Repeated;
 use super::store::LedgerError;
 use crate::identity::{Facts, Form, Label, Origin, Repetition, Rule, digest, judge};
 use crate::payment::{self, Name};
@@ -58,66 +57,6 @@ impl<'a> Ids<'a> {
         }
         ids
     }
-}
-
-/// A payer or a payee.
-#[derive(Clone, Copy)]
-struct Bank<'a> {
-    name: &'a str,
-    account: &'a str,
-    currency: [u8; 3],
-    amount: u128,
-}
-
-type Banks<'a> = SmallVec<[Bank<'a>; 2]>;
-
-/// The payers and the payees. The usual entry has one of each, and needs no memory.
-fn banks<'a>(journal: &'a Journal, entry: &EntryView<'a>) -> [Banks<'a>; 2] {
-    let of_posting = |posting: PostingView<'a>| {
-        let (accounts, PostingView { account, currency, amount, .. }) = (&journal.accounts, posting);
-        let name = position_participant(journal, &posting)
-            .map_or_else(|| accounts.owner(account).0, |name| accounts.aliases().participant(name));
-        Bank { name, account, currency, amount: amount.into() }
-    };
-    if entry.postings().len() == 2 {
-        return [Side::Debit, Side::Credit]
-            .map(|side| entry.postings().filter(|it| it.side == side).map(of_posting).collect());
-    }
-    let parties = parties(journal, entry);
-    [parties.payers, parties.payees].map(|side| {
-        let banks = side.into_iter();
-        banks
-            .map(|it| Bank { name: it.bank, account: it.account, currency: it.currency, amount: it.amount })
-            .collect()
-    })
-}
-
-/// A name under which a bank may have claims.
-#[derive(Clone, Copy)]
-struct Spelling<'a> {
-    name: &'a str,
-    is_present: bool,
-    /// The bank has been a part of the one with this name only before this seq, so that another may have made the claim.
-    until: Option<u64>,
-}
-
-/// The bank's own name first.
-fn spellings<'a>(journal: &'a Journal, bank: &Bank<'a>) -> SmallVec<[Spelling<'a>; 2]> {
-    let other = |name, until| Spelling { name, is_present: false, until };
-    let mut all = smallvec![Spelling { name: bank.name, is_present: true, until: None }];
-    all.extend(journal.accounts.former_names(bank.name).iter().map(|name| other(name.as_str(), None)));
-    all.extend(
-        journal.accounts.former_parent(bank.name, bank.account).map(|(name, seq)| other(name, Some(seq))),
-    );
-    all
-}
-
-/// An earlier entry that a new one repeats.
-#[derive(Clone, Copy)]
-pub(super) struct Repeated {
-    pub(super) how: Repetition,
-    pub(super) seq: u64,
-    pub(super) rule: Rule,
 }
 
 /// What is done with one name.
@@ -586,66 +525,5 @@ pub(super) fn adopt<'e>(
     match hold.map(|key| keys.find(&key)).transpose()?.flatten() {
         Some(hold) => note_posted(journal, keys, hold.seq(), seq),
         None => Ok(()),
-    }
-}
-
-impl Repeated {
-    pub(super) fn is_duplicate(self) -> bool {
-        self.how == Repetition::Duplicate
-    }
-
-    /// The refusal of the entry with this key. The leader adds the earlier entry's key, which applying cannot read.
-    pub(super) fn refusal(self, key: &str) -> Refusal {
-        let Self { seq, rule, .. } = self;
-        let refusal = if self.is_duplicate() {
-            let why = format!("seq {seq} has {} already", rule.words());
-            Refusal::new(Reason::KeyConflict, format!("references.{}", rule.field()), why)
-                .with("duplicate_of", "")
-        } else {
-            doubt_refusal(seq, rule.words())
-        };
-        refusal.with("key", key).with("seq", seq.to_string())
-    }
-
-    /// The same if the earlier entry has this number in the request. The refusal names no seq, because neither is booked.
-    pub(super) fn refusal_in_request(self, key: &str, first: usize) -> Refusal {
-        let why = format!("entries[{first}] has {}, too; nothing is booked", self.rule.words());
-        let refusal = if self.is_duplicate() {
-            Refusal::new(Reason::KeyConflict, format!("references.{}", self.rule.field()), why)
-                .because(Cause::RepeatedInRequest)
-        } else {
-            Refusal::new(Reason::ConditionFailed, "references", why).because(Cause::MayRepeat)
-        };
-        refusal.with("key", key)
-    }
-}
-
-/// The refusal of an entry that may repeat the one with this seq, which has what `shared` says.
-#[must_use]
-pub fn doubt_refusal(seq: u64, shared: &str) -> Refusal {
-    let why = format!("it may repeat seq {seq}, which has {shared}");
-    Refusal::new(Reason::ConditionFailed, "references", why).because(Cause::MayRepeat).with("may_repeat", "")
-}
-
-impl Ledger {
-    /// The seqs of the entries by which participants have paid a UETR, on any date. Holds that have ended unpaid are left out.
-    ///
-    /// # Errors
-    /// The index cannot be read.
-    pub fn users_of_uetr(&self, journal: &str, uetr: &str) -> Result<BTreeSet<u64>, LedgerError> {
-        let (mut seqs, name) = (BTreeSet::new(), payment::payment_name(uetr, false));
-        let Some(journal) = self.journal(journal) else { return Ok(seqs) };
-        for participant in
-            journal.accounts.participants().iter().map(|name| crate::records::canonical_name(name))
-        {
-            let mut chain = Chain::from(payer_claim(participant, name));
-            let length = chain.end(journal, &self.keys)?.length;
-            let mut next = chain.below(journal, &self.keys, length)?;
-            while let Some(claimant) = next {
-                seqs.insert(claimant.seq);
-                next = chain.before(journal, &self.keys, &claimant)?;
-            }
-        }
-        Ok(seqs)
     }
 }

@@ -52,7 +52,7 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Agreed;
 use tercet_proto::v1::DurabilityClass;
 
-use super::adoption::AdoptionBatch;
+use super::adoption_batch::AdoptionBatch;
 use super::catalog::Registered;
 use super::operations::{Preference, put_preference};
 use super::policies::put_policy;

@@ -9,7 +9,7 @@ use tercet_proto::limits::MAX_CURRENCIES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 
-use super::adoption::Adoption;
+use super::adoption_batch::Adoption;
 use super::store::{self, LedgerError};
 use super::timeouts::Timeouts;
 

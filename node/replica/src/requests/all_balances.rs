@@ -9,12 +9,12 @@ use tercet_proto::v1;
 use super::asker::Asker;
 use super::balances::{message, shown_index};
 use super::entries::caught_up;
-use super::reader::journal_not_found;
 use super::route::REQUEST_TIMEOUT;
 use super::steps::Steps;
 use super::{Forward, refuse};
 use crate::ledger::AvailablePage;
 use crate::replica::Replica;
+use crate::replica::journal_not_found;
 
 /// The balances that one message looks at.
 const PAGE_ROWS: usize = 1_024;

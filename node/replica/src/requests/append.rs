@@ -38,7 +38,7 @@ use self::dispatch::{field_of_level_six, takes_checked_path};
 use self::receipts::receipts;
 pub use self::system::append_to_system;
 use super::permission;
-use super::reader::{journal_not_found, look_up_in_turn};
+use super::reader::look_up_in_turn;
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
 use super::{Caller, Forward, refuse};
@@ -49,6 +49,7 @@ use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::network::upload::WHOLE_BYTES_MAX;
 use crate::raft::proposer::Proposed;
 use crate::raft::runtime::run_blocking_in_turn;
+use crate::replica::journal_not_found;
 use crate::replica::{Replica, convert};
 
 /// An entry with the most postings and references, without its payload.

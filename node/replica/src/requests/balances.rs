@@ -12,7 +12,6 @@ use super::append::group_of_journal;
 use super::asker::Asker;
 use super::page::{Pages, ROWS_LOOKED_AT};
 use super::read::{Asked, consistency, page_size, read_at};
-use super::reader::journal_not_found;
 use super::route::REQUEST_TIMEOUT;
 use super::{Forward, refuse};
 use crate::doors::Held;
@@ -20,6 +19,7 @@ use crate::ledger::{Available, BalancePage, BalanceRow, Journal, Ledger, Totals}
 use crate::placement::{Class, Watermarks};
 use crate::raft::group::Group;
 use crate::replica::Replica;
+use crate::replica::journal_not_found;
 
 /// Memory for making one row: an account of 64 bytes, seven sums of 39 digits, and their containers.
 pub(super) const ROW_BYTES: usize = 768;

@@ -17,7 +17,7 @@ use super::append::group_of_journal;
 use super::asker::Asker;
 use super::page::Pages;
 use super::question::Asks;
-use super::reader::{Reader, head_at, journal_not_found, show_journal};
+use super::reader::{Reader, head_at, show_journal};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, not_a_member, route};
 use super::size::ENTRIES_BYTES_MAX;
 use super::{Forward, Forwarded, refuse};
@@ -28,6 +28,7 @@ use crate::raft::group::{Group, NoReadPoint};
 use crate::replica::Replica;
 pub(super) use crate::replica::cursor::internal;
 use crate::replica::cursor::mark;
+use crate::replica::journal_not_found;
 
 /// Memory for making one journal of a listing: its settings, twice.
 const JOURNAL_BYTES: usize = 1_536;

@@ -12,7 +12,6 @@ use tercet_proto::canonical::{EntryResult, Hash};
 use tercet_proto::limits::MAX_TARGETS_BYTES;
 use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
-use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -24,6 +23,7 @@ use crate::placement::{Class, Watermarks};
 use crate::raft::group::Group;
 use crate::raft::runtime::run_blocking_in_turn;
 use crate::replica::cursor::{self, Cursor, internal};
+use crate::replica::journal_not_found;
 
 /// The data of an existing entry that a receipt needs.
 pub struct Original {
@@ -141,12 +141,6 @@ pub struct Reader<'a> {
     journal: &'a str,
     /// If there is one, an offloaded entry is not fetched, and this is set instead.
     needs_store: Option<&'a AtomicBool>,
-}
-
-/// JOURNAL_NOT_FOUND.
-#[must_use]
-pub fn journal_not_found(journal: &str) -> Refusal {
-    Refusal::new(Reason::JournalNotFound, "journal", format!("there is no journal {}", quote(journal)))
 }
 
 impl<'a> Reader<'a> {

@@ -18,11 +18,12 @@ use tercet_proto::v1;
 use self::bookmark::{Bookmark, Position, Sums, invalid_token};
 use super::asker::Asker;
 use super::entries::open_source;
-use super::reader::{Reader, journal_not_found};
+use super::reader::Reader;
 use super::scan::{Day, Scan, Source, Wanted};
 use super::steps::Steps;
 use super::{Forward, refuse};
 use crate::replica::Replica;
+use crate::replica::journal_not_found;
 
 /// The most that the references of its hold add to the line of a POST.
 const REFERENCES_BYTES_MAX: usize = 768;

@@ -25,7 +25,7 @@ use super::{audit, refuse};
 use crate::access::{Act, Role, Table};
 use crate::doors::Connection;
 use crate::node::Node;
-use crate::requests::reader::journal_not_found;
+use crate::replica::journal_not_found;
 
 /// How long a caller waits until a node that has just started knows the access table.
 const TABLE_PATIENCE: Duration = Duration::from_secs(5);

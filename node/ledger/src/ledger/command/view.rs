@@ -11,7 +11,7 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
-use super::super::adoption::AdoptionBatch;
+use super::super::adoption_batch::AdoptionBatch;
 use super::super::catalog::Registered;
 use super::super::operations::read_preference;
 use super::super::policies::read_policy;

@@ -15,7 +15,7 @@ use tercet_proto::v1::link::Relation;
 use crate::ledger::{Adoptee, AdoptionBatch, HeldReturn, Unhashed};
 use crate::raft::group::Group;
 use crate::replica::cursor::{self, Cursor, Ranges, ranges_of};
-use crate::requests::reader::journal_not_found;
+use crate::replica::journal_not_found;
 
 /// Payments wait while a batch is applied, so it has at most so many entries, and about so many bytes.
 const BATCH_ENTRIES: usize = 2_048;

@@ -21,7 +21,8 @@ use crate::ledger::{Command, Journal, Outcome, PreparedCommand};
 use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::proposer::Proposed;
 use crate::replica::Replica;
-use crate::requests::reader::{journal_not_found, show_created};
+use crate::replica::journal_not_found;
+use crate::requests::reader::show_created;
 use crate::requests::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use crate::requests::{Caller, Forward, refuse};
 

@@ -19,7 +19,7 @@ use crate::blocking::wait_for;
 use crate::ledger::{Journal, PositionRow};
 use crate::raft::group::{Group, NoReadPoint};
 use crate::replica::Replica;
-use crate::requests::reader::journal_not_found;
+use crate::replica::journal_not_found;
 use crate::requests::route::REQUEST_TIMEOUT;
 
 /// Only a NOTE that gives a reason may have a waiver's key. Its payload is the reason as text, or a JSON object with a `reason`.
