@@ -65,7 +65,9 @@ def story(dir, url, env):
     for cut_at in (["--until", time_us], ["--through", f"two:{between['two'][0]}"]):
         plan = restore.same_as_replay(*cut_at)
         assert starts(plan) == first and heads_of(plan) == between, plan
-        restore.run(restore.new["a1"])
+        plain = restore.new["a1"]
+        assert "--unencrypted" in restore.run(plain, code=78) and not list(plain.dir.parent.glob(f"{plain.dir.name}*/"))
+        assert not restore.run(plain, "--unencrypted")["encrypted"]
     assert starts(restore.same_as_replay("--through", "one:1")) == set()
     assert "new name" in tercet("restore", "plan", "--from", url, *restore.key, "--topology", node.topology, "--out", restore.file, code=2, env=env)
     assert backup("prune", "--keep", "0")["clusters"][0]["deleted_checkpoints"] == 2

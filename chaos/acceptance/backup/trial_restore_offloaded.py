@@ -94,6 +94,8 @@ def trial(dir):
         outdated = ["restore", "run", dir / "early.json", "--node", "a1", "--data-dir", dir / "early", *key]
         assert "--anyway=plan-outdated" in tercet(*outdated, code=3) and not (dir / "early").exists()
         make_plan(restored, plan)
+        keyless = ["restore", "run", plan, "--node", "a1", "--data-dir", dir / "keyless", *key]
+        assert "--unencrypted" in tercet(*keyless, code=78) and not list(dir.glob("keyless*"))
         for node in restored:
             tercet("restore", "run", plan, "--node", node.name, "--data-dir", node.dir, *key, "--node-key-file", restored.node_key)
         assert restored["a1"].start().wait_exit() == 78, "a restored node starts without its key"

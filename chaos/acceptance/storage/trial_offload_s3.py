@@ -110,7 +110,7 @@ def restored(bank, expected):
     with Bank(bank.dir / "again", bank.bucket, bank.key, name="again") as again:
         plan = again.dir / "plan.json"
         commands = [["plan", "--from", bank.bucket.root / "ledger", "--topology", again["a1"].topology, "--out", plan]]
-        for command in commands + [["run", plan, "--node", node.name, "--data-dir", node.dir] for node in again]:
+        for command in commands + [["run", plan, "--node", node.name, "--data-dir", node.dir, "--unencrypted"] for node in again]:
             run_tercet("restore", *command, "--key-file", bank.key)
         for node in again:
             again.serve(node, "--offload-key-file")

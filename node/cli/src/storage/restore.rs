@@ -7,6 +7,7 @@
 //! | `planner`, `survey` | replay the point, and find the cut |
 //! | `plan`, `describe` | the plan as a file, and in words |
 //! | `build`, `inherit`, `place` | build a node's directory aside from checkpoints and records, and rename it |
+//! | `encryption` | refuses a plain directory for a cluster that was encrypted |
 //! | `recheck` | reads a directory that was built before |
 //! | `drill`, `chains` | rehearse all that, and verify the result |
 //! | `loss`, `fork` | compare that result with the running cluster |
@@ -19,6 +20,7 @@ mod chains;
 mod choose;
 mod describe;
 mod drill;
+mod encryption;
 mod fork;
 mod inherit;
 mod loss;
@@ -144,7 +146,8 @@ Examples:
   tercet restore run plan.json --node c1 --data-dir /var/lib/tercet/c1 --key-file backup.key --node-key-file west.key
 
 Run it for each voter, as the user who runs the node. Then start them all with `tercet serve` and the plan's topology. --key-file opens the
-backup; the directory is encrypted only with --node-key-file or --node-key-command.
+backup; the directory is encrypted only with --node-key-file or --node-key-command. If the original had encrypted nodes, one of these or
+--unencrypted is needed.
 
 The directory appears only when it is whole and checked. The same command can be run again, also after it was killed: it then checks a directory
 that is already there. Exit code 5: an object, or a part of that directory, is damaged or missing. Exit code 78: wrong or missing key.")]
@@ -172,10 +175,13 @@ pub(crate) struct RunArgs {
     /// The same for the key that this shell command prints
     #[arg(long, value_name = "COMMAND")]
     node_key_command: Vec<String>,
+    /// Builds a plain directory, although the original had encrypted nodes
+    #[arg(long, conflicts_with_all = ["node_key_file", "node_key_command"])]
+    unencrypted: bool,
     /// Leaves the units before the checkpoint in the backup. The node then needs `serve --offload` with that store
     #[arg(long)]
     offload: bool,
-    /// Where the index of an existing directory is copied for its check [default: the directory for temporary files]
+    /// Where a scratch index is made, as for the check of an existing directory [default: the directory for temporary files]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
     #[command(flatten)]
@@ -346,6 +352,9 @@ fn build_anew(
     place::tidy(dir)?;
     if place::has_node(dir) {
         return Ok(false);
+    }
+    if node_keys.is_empty() && !args.unencrypted {
+        encryption::ensure_was_plain((repository, &point), args.scratch.as_deref())?;
     }
     // The library that makes the index' files sets no modes.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
