@@ -134,8 +134,8 @@ class Bench:
         return planned, ran, seconds
 
     def restore(self) -> None:
-        show("backup verify", self.measure("backup", "verify", *self.source))
-        show("backup verify --deep", self.measure("backup", "verify", *self.source, "--deep"))
+        show("backup verify", self.measure("backup", "verify", "--offline", *self.source))
+        show("backup verify --deep", self.measure("backup", "verify", "--offline", *self.source, "--deep"))
         rounds = [self.restore_and_copy(self.dir / "plan.json") for _ in range(self.options.rounds)]
         planned, ran = median([one[0] for one in rounds]), median([one[1] for one in rounds])
         self.first_plan = self.first_plan or planned.seconds

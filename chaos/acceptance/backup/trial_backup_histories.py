@@ -71,7 +71,7 @@ def mount(dir):
         backup("run", "--once")
         assert not is_replaced(node)
         backup.url.rename(dir / "first-disk")
-        backup("run", "--once")
+        backup("run", "--once", "--begin")
         assert all(map(is_replaced, cluster))
         cluster["c1"].kill()
         assert is_replaced(cluster["c1"].start())
@@ -82,7 +82,7 @@ def mount(dir):
         assert tercet(*acknowledge)["forgotten_by"] == 5 and node.status().backup.url == str(backup.url)
         tercet(*acknowledge, code=2)
 
-        service = backup.start("--existing")
+        service = backup.start()
         backup.wait_for_points(1, service)
         backup.url.rename(dir / "disk")
         cluster.book(node, "unmounted", ["one"], 3)
@@ -96,9 +96,9 @@ def mount(dir):
         backup.assert_has_everything()
         assert not any(map(is_replaced, cluster))
 
-        # Without the flag the empty store is filled again under the same key, and that is a replacement, too.
+        # A store that has lost only its keys gets them back, and that is a replacement, too.
         backup.wait_for_points(1, backup.start())
-        backup.url.rename(dir / "disk")
+        next(backup.url.glob("*/keys")).rename(dir / "keys")
         wait_for("the warning", lambda: is_replaced(node))
 
 

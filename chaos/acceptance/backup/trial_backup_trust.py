@@ -3,6 +3,7 @@
 Invariants: every key opens every point; no point is dated by the backup machine's clock alone; each store is judged by its own reports.
 """
 
+import os
 import shutil
 import time
 from datetime import datetime
@@ -18,7 +19,9 @@ def a_mount_that_comes_late(cluster, backup, safe):
     disk = cluster.dir / "disk"
     backup("run", "--once", "--key-file", safe)
     backup.url.rename(disk)
-    service = backup.start()
+    for how in ([], ["--once"], ["--repair"]):
+        assert "mounted" in backup("run", *how, code=3) and not backup.url.exists()
+    service = backup.start("--begin")
     backup.wait_for_points(1, service)
     backup.url.rename(cluster.dir / "mount-point")
     disk.rename(backup.url)
@@ -53,11 +56,18 @@ def one_of_two_stores_is_set_back(cluster, north):
     south("run", "--once")
     shutil.rmtree(north.url)
     copy.rename(north.url)
-    (problem,) = north("verify", *ask, code=5)["clusters"][0]["problems"]
+    verify, env = ["backup", "verify", "--from", north.url, "--key-file", north.key], {**os.environ, "TERCET_ENDPOINT": north.node.endpoint}
+    (problem,) = tercet(*verify, env=env, code=5)["clusters"][0]["problems"]
     assert "set back" in problem, problem
+    assert not tercet(*verify, "--offline", env=env)["compared"]
     south("verify", *ask)
     north("run", "--once")
     north("verify", *ask)
+    # The cluster knows a store that is not its youngest, too, and under other names.
+    south.url.rename(cluster.dir / "south-disk")
+    (cluster.dir / "link").symlink_to(cluster.dir)
+    for url in (south.url, f"file://{south.url}/", cluster.dir / "link/south"):
+        assert "--begin" in Backup(cluster, url, north.node)("run", "--once", code=3) and not south.url.exists()
     assert tercet("backup", "forget", "--store", north.url, *ask)["forgotten_by"] == 5
     assert tercet("status", *ask)["backup"]["url"] == str(south.url)
     assert "no node knows" in tercet("backup", "forget", "--store", north.url, *ask, code=2)

@@ -158,7 +158,7 @@ def trial(dir):
         while True:
             end = [group.last_index for group in node.status().groups]
             first("run", "--once")
-            second("run", "--once")
+            second("run", "--once", "--begin")
             if [group.last_index for group in node.status().groups] == end:
                 break
             shutil.rmtree(second.url)

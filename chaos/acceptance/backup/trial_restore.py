@@ -307,6 +307,8 @@ def everything_is_gone(operator: Operator, restored: Named, before: list[Any], w
     plan = operator.read("plan.json")
     killed_restores(operator, restored)
     operator.restore(restored, heading)
+    assert "--begin" in operator.run("backup", "run", "--once", "--to", operator.store, "--key-file", "backup.key", code=3)
+    assert not (operator.store / plan["cluster_id"]).exists(), "a backup has begun without the key in the safe"
     for words in commands[at + 2 :]:
         operator.run(*words)
     assert books(restored) == before
@@ -335,8 +337,8 @@ def several_clusters(operator: Operator, topology: Path) -> None:
     listed = json.loads(operator.run("backup", "list", "--from", store, *KEY, "--json"))["clusters"]
     marks = {one["cluster_id"]: (one["opened"], one["origin"], one["superseded_by"]) for one in listed}
     assert marks == {old: (False, None, new), new: (True, old, None)}, marks
-    for verb in ("verify", "prune"):
-        said = operator.run("backup", verb, "--from", store, *KEY, code=6)
+    for verb in (["verify", "--offline"], ["prune"]):
+        said = operator.run("backup", *verb, "--from", store, *KEY, code=6)
         assert f"cluster {new}: " in said and old in said, said
 
 

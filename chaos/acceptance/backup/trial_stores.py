@@ -60,7 +60,7 @@ def a_private_authority(dir, bucket, key, rootless):
     context, server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), Server(bucket._answer)
     context.load_cert_chain(pem, secret)
     server.get_request = lambda: (context.wrap_socket(server.socket.accept()[0], server_side=True), None)
-    verify = ["backup", "verify", "--key-file", key, "--from", f"s3://{BUCKET}/t?endpoint=https://127.0.0.1:{server.port}"]
+    verify = ["backup", "verify", "--offline", "--key-file", key, "--from", f"s3://{BUCKET}/t?endpoint=https://127.0.0.1:{server.port}"]
     assert "AWS_CA_BUNDLE" in tercet_says(*verify, env=rootless, code=2)
     run_tercet(*verify, env={**rootless, "AWS_CA_BUNDLE": str(pem)})
 

@@ -37,7 +37,7 @@ def cut(node):
 
 
 class Backup:
-    """A backup of a cluster at a URL. Runs ask `node`."""
+    """A backup of a cluster at a URL. Runs ask `node`, and a verification without `--endpoint` is offline."""
 
     def __init__(self, cluster, url, node, env=None):
         self.cluster, self.url, self.node, self.env = cluster, url, node, env
@@ -47,6 +47,7 @@ class Backup:
 
     def __call__(self, verb, *more, code=0, key=None, env=None, warnings=None):
         place = ["--to", self.url, *endpoint(self.node)] if verb == "run" else ["--from", self.url]
+        place += ["--offline"] * (verb == "verify" and "--endpoint" not in more)
         return tercet("backup", verb, *place, "--key-file", key or self.key, *more, code=code, env=env or self.env, warnings=warnings)
 
     def start(self, *more):

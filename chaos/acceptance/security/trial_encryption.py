@@ -198,8 +198,8 @@ def rewrap_backup(cluster: Bank) -> None:
     first, second = (json.loads(finished([TERCET, *verb, old], 0).stdout) for _ in range(2))
     assert (first["removed"], second["removed"]) == (1, 0)
     assert first["clusters"] == [{"cluster_id": form.parts[-4], "removed_keys": [form.name]}], first
-    run_tercet("backup", "verify", "--from", url, "--key-file", old, code=LOCKED)
-    run_tercet("backup", "verify", "--from", url, "--key-file", new)
+    run_tercet("backup", "verify", "--offline", "--from", url, "--key-file", old, code=LOCKED)
+    run_tercet("backup", "verify", "--offline", "--from", url, "--key-file", new)
 
 
 def damage(cluster: Bank) -> None:

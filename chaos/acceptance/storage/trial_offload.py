@@ -187,7 +187,7 @@ def seeding(bank, _):
     # A new backup reads the offloaded records through the nodes.
     behind.kill()
     bank.back_up(bank.dir / "third")
-    run_tercet("backup", "verify", "--from", bank.dir / "third", "--key-file", bank.key)
+    run_tercet("backup", "verify", "--from", bank.dir / "third", "--key-file", bank.key, "--offline")
     bank.restart(behind, *bank.flags)
     bank.until_offloaded([behind])
 

@@ -57,7 +57,7 @@ pub use point::Holes;
 pub use point::{GroupPoint, Point, Tail};
 pub use prune::Pruned;
 pub use records::Records;
-pub use reports::{Report, Reports, Standing, StoreRequest};
+pub use reports::{Report, Reports, Standing, StoreRequest, is_same_url};
 pub use repository::{Fetched, Plain, Remote, Repository, now_us};
 pub use store::{Settings, Store};
 pub use usage::{Amount, Usage};

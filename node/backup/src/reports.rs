@@ -5,6 +5,7 @@
 //! Invariants: a report changes the point of no other store; a late report does not make a store older; the list is bounded.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use crate::error::Result;
 use crate::name::{EpochName, PointName};
@@ -29,7 +30,7 @@ pub enum Standing {
 /// What a report without a point asks of a node. Its interval encodes the request. A node takes one that it does not know for `Ask`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreRequest {
-    /// Returns the store's newest report.
+    /// Returns the store's newest report. With the key 0, that of any backup at its URL.
     Ask,
     /// Stops watching the store.
     Forget,
@@ -76,6 +77,12 @@ pub struct Report {
     pub is_unacknowledged: bool,
 }
 
+/// Whether two URLs of stores differ at most in needless slashes.
+pub fn is_same_url(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|url| url.split_once('?').unwrap_or((url, "")));
+    Path::new(one.0) == Path::new(other.0) && one.1 == other.1
+}
+
 /// One report for each store, youngest first.
 #[derive(Debug, Clone, Default)]
 pub struct Reports(pub Vec<Report>);
@@ -115,6 +122,9 @@ impl Reports {
     /// Carries out a request. Returns a report that it has found or changed.
     pub fn serve(&mut self, request: StoreRequest, url: &str, key_id: u64) -> Option<Report> {
         let is_unacknowledged = match request {
+            StoreRequest::Ask if key_id == 0 => {
+                return self.0.iter().find(|known| is_same_url(&known.url, url)).cloned();
+            }
             StoreRequest::Ask => return self.of(url, key_id).cloned(),
             StoreRequest::Forget => return self.0.extract_if(.., |known| known.url == url).last(),
             StoreRequest::Acknowledge => false,
@@ -196,6 +206,25 @@ mod tests {
                 }
             }
             assert_eq!(reports.replaced().len(), usize::from(is_shown), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_store_is_known_by_its_url_until_it_is_forgotten() {
+        let mut reports = Reports::default();
+        for url in ["/mnt/a", "s3://b/p?endpoint=north", "/mnt/gone"] {
+            reports.note(Report { url: url.into(), key_id: 7, ..Report::default() }, 0);
+        }
+        reports.serve(StoreRequest::Forget, "/mnt/gone", 0);
+        for (url, is_known) in [
+            ("/mnt/a", true),
+            ("/mnt//a/", true),
+            ("/mnt/ab", false),
+            ("/mnt/gone", false),
+            ("s3://b/p/?endpoint=north", true),
+            ("s3://b/p?endpoint=south", false),
+        ] {
+            assert_eq!(reports.serve(StoreRequest::Ask, url, 0).is_some(), is_known, "{url}");
         }
     }
 

@@ -353,22 +353,15 @@ fn of_writers_that_begin_at_once_only_those_go_on_that_can_read_each_other() {
 }
 
 #[test]
-fn a_restored_cluster_takes_over_the_originals_key_only_if_it_gets_some_of_its_keys_and_no_other() {
-    for (given, opening, takes_over) in [
-        (&[1][..], &[1, 2, 3][..], true),
-        (&[1, 2, 3], &[1, 2, 3], false),
-        (&[1, 4], &[1, 4], false),
-        (&[4], &[4], false),
-    ] {
-        let ((_, store), restored) = (Memory::store(), crate::ClusterId([2; 16]));
-        Writer::new(store.clone(), keys(&[1, 2, 3]), CUTS).prepare(CLUSTER).unwrap();
-        let mut writer = Writer::new(store.clone(), keys(given), CUTS);
-        writer.succeed(&open(&store)).unwrap();
-        writer.prepare(restored).unwrap();
-        let with = |secret| Repository::open(&store, restored, &keys(&[secret]));
-        assert_eq!(Vec::from_iter((1..=4).filter(|secret| with(*secret).is_ok())), opening);
-        assert_eq!(with(given[0]).unwrap().key_ids() == open(&store).key_ids(), takes_over, "{given:?}");
-    }
+fn a_new_backup_opens_only_with_the_keys_that_its_writer_has() {
+    let ((_, store), restored) = (Memory::store(), crate::ClusterId([2; 16]));
+    Writer::new(store.clone(), keys(&[1, 2, 3]), CUTS).prepare(CLUSTER).unwrap();
+    let mut writer = writer(&store);
+    writer.prepare(CLUSTER).unwrap();
+    writer.prepare(restored).unwrap();
+    let with = |secret| Repository::open(&store, restored, &keys(&[secret]));
+    assert_eq!([1, 2, 3].map(|secret| with(secret).is_ok()), [true, false, false]);
+    assert_ne!(with(1).unwrap().key_ids(), open(&store).key_ids());
 }
 
 #[test]
@@ -446,13 +439,14 @@ fn a_node_that_does_not_know_the_leaders_of_past_terms_has_the_same_history() {
 #[test]
 fn a_writer_that_needs_an_existing_backup_writes_nothing_into_an_empty_store() {
     let (memory, store) = Memory::store();
-    let (mut history, mut running) = (fill(&store), writer(&store).needing_existing(true));
+    let (mut history, mut running, mut restarted) = (fill(&store), writer(&store), writer(&store));
+    running.need_existing(true);
+    restarted.need_existing(true);
     round(&mut running, &mut history).unwrap();
     let disk = std::mem::take(&mut *memory.objects());
     history.append(0, 2);
     assert!(matches!(round(&mut running, &mut history), Err(BackupError::Store(_))));
-    let restarted = round(&mut writer(&store).needing_existing(true), &mut history);
-    assert!(matches!(restarted, Err(BackupError::Refused(_))));
+    assert!(matches!(round(&mut restarted, &mut history), Err(BackupError::Refused(_))));
     assert!(memory.objects().is_empty());
     *memory.objects() = disk;
     let point = round(&mut running, &mut history).unwrap().point;

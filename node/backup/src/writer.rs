@@ -6,8 +6,6 @@
 //! Invariants: a point is written after all its objects; it holds one epoch, and at least what its predecessor holds; a failed round
 //! changes nothing that a point names; a key is never added to a backup that has another, because fewer of the operator's might open it.
 
-use std::collections::BTreeSet;
-
 use tercet_storage::archive::Cuts;
 use tercet_storage::cipher::{Key, KeyId, WrappingKeys};
 
@@ -116,9 +114,8 @@ impl Writer {
     }
 
     /// With `true`, it writes only into a store that already holds the cluster's backup.
-    #[must_use]
-    pub fn needing_existing(self, needs_existing: bool) -> Self {
-        Self { needs_existing, ..self }
+    pub fn need_existing(&mut self, needs_existing: bool) {
+        self.needs_existing = needs_existing;
     }
 
     /// With `true`, a damaged or missing object of an offloaded unit is replaced by the nodes' unit with holes. Otherwise it is
@@ -131,12 +128,6 @@ impl Writer {
     /// How often it has found its store empty, and has begun to fill it again.
     pub fn refills(&self) -> u64 {
         self.refills
-    }
-
-    /// Names the backup of the cluster that this one was restored from. Its keys then open a new backup, too.
-    pub fn succeed(&mut self, predecessor: &Repository) -> Result<()> {
-        self.keyring = predecessor.keyring()?;
-        Ok(())
     }
 
     /// The backup that is open, unless the store or the cluster was exchanged. A store that has lost the keys gets them back.
@@ -158,7 +149,7 @@ impl Writer {
         // A store that has lost only its keys still gets them back.
         if self.needs_existing && stored.0.is_empty() && repository.epochs()?.is_empty() {
             return Err(BackupError::Store(format!(
-                "{url} no longer holds the backup of cluster {cluster}, and --existing begins no new one. Is its disk mounted?"
+                "{url} no longer holds the backup of cluster {cluster}. Is its disk mounted?"
             )));
         }
         if stored.0.is_empty() || self.is_carrying {
@@ -182,31 +173,6 @@ impl Writer {
         Ok(Some((repository, key)))
     }
 
-    /// Gives a new backup its key. It takes over the former backup's if that has wrapping keys beyond the given ones, and all of those.
-    fn begin(&self, cluster: ClusterId, warnings: &mut Vec<String>) -> Result<()> {
-        let (keys, given) = (Keys { store: &self.store, cluster }, self.wrappers.available());
-        let given_ids: BTreeSet<_> = given.iter().map(Key::id).collect();
-        let mut former = self.keyring.clone();
-        former.0.retain(|form| form.is_intact(given));
-        let widest = former
-            .0
-            .iter()
-            .map(|form| (form.key, former.wrappers_of(form.key)))
-            .max_by_key(|(_, all)| all.len());
-        let is_wider = |all: &BTreeSet<KeyId>| all.is_superset(&given_ids) && all.len() > given_ids.len();
-        let Some((key, all)) = widest.filter(|(_, all)| self.wrappers.all().is_ok() && is_wider(all)) else {
-            return keys.create(&self.wrappers);
-        };
-        former.0.retain(|form| form.key == key);
-        former.carry(&keys, given)?;
-        let all: Vec<_> = all.iter().map(ToString::to_string).collect();
-        warnings.push(format!(
-            "the new backup takes over the former cluster's key, so each of the keys {} opens it",
-            all.join(", ")
-        ));
-        Ok(())
-    }
-
     fn no_existing(&self, cluster: ClusterId) -> BackupError {
         // A writer's credentials need not allow this listing.
         let hint = match self.store.clusters().unwrap_or_default().iter().find(|other| **other != cluster) {
@@ -216,8 +182,8 @@ impl Writer {
             None => "Is its disk mounted, and is the URL right?".to_owned(),
         };
         BackupError::Refused(format!(
-            "{} holds no backup of cluster {cluster}, and --existing begins no new one. {hint} To begin a backup, run \
-             `tercet backup run --once` without --existing, and with every key that shall open it",
+            "{} holds no backup of cluster {cluster}, and no new one is begun. {hint} To begin a new backup there, run \
+             `tercet backup run --once --begin` without --existing, and with every key that shall open it",
             self.store.url()
         ))
     }
@@ -231,7 +197,7 @@ impl Writer {
             Some(repository) => repository,
             None if self.needs_existing => return Err(self.no_existing(cluster)),
             None => {
-                self.begin(cluster, warnings)?;
+                Keys { store: &self.store, cluster }.create(&self.wrappers)?;
                 Repository::open(&self.store, cluster, &self.wrappers)?
             }
         };

@@ -1,5 +1,6 @@
 //! `tercet backup`: writes, lists, verifies and prunes backups. The objects themselves are the work of `tercet_backup`.
 
+mod begin;
 mod checkpoints;
 mod compare;
 mod deep;

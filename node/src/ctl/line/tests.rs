@@ -90,8 +90,8 @@ fn a_context_serves_only_commands_that_name_it_or_no_cluster() {
         ("tercet approval sign f", "certs=/prod says prod"),
         ("tercet status --endpoint e:1", "endpoints=e:1"),
         ("TERCET_ENDPOINT=e:1 tercet level raise", ""),
-        ("tercet backup verify --from d --key-file k", ""),
-        ("tercet backup verify --from d --key-file k --context prod", "endpoint=p:1,p:2 certs=/prod"),
+        ("tercet backup verify --from d --key-file k", "endpoints=p:1,p:2 certs=/prod"),
+        ("tercet backup verify --from d --key-file k --context test", "endpoints=t:1 timeout=5s"),
         ("tercet serve --topology t --node a1 --data-dir d", ""),
         ("tercet context add x --endpoint e:1", "endpoints=e:1 name=x"),
     ]);

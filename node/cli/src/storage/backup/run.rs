@@ -18,6 +18,7 @@ use tercet_replica::raft::codec::CUTS;
 use tercet_storage::cipher::WrappingKeys;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::begin;
 use super::checkpoints::{Taken, Taker, When, no_checkpoint};
 use super::nodes::Nodes;
 use super::words::{damage_json, lost_records, named, point_json, point_text};
@@ -28,7 +29,6 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::{KeyArgs, VaultArgs};
 use crate::common::output::{counted, even_unread, notify, print, printable, report_failure};
 use crate::common::store_args::blocking;
-use crate::storage::lineage::predecessor;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a first failure. It doubles up to the interval.
@@ -49,8 +49,8 @@ Examples:
 It copies the records that are new, and then writes a point, which can be restored. It reads from followers where it can, follows takeovers,
 and goes on where an earlier run has ended. With an access table it needs the role backup. The first run at a URL warns that a new backup
 begins. It makes the backup's own key, and stores it wrapped under each given key. Any one of them opens the backup, and without one nothing
-does. Later only `tercet keys rewrap` adds a key. Give --existing to every run but the first, so that a missing mount begins no second
-backup.
+does. Later only `tercet keys rewrap` adds a key. If the cluster knows the store and the backup is not there, as when its disk is not
+mounted, the command refuses. If the backup vanishes while it runs, it waits.
 
 It also takes checkpoints of the ledger's state from a node, so that a restore need not replay the whole log. Points do not wait
 for them.
@@ -64,8 +64,8 @@ AWS_METADATA_ENDPOINT names another address of the metadata service.
 
 While the store or the cluster fails, it warns and tries again. SIGTERM ends it at once, and does no harm. With --once, exit code 0 means that
 everything that was acknowledged before the command began has been copied; it gives up with 1 after --timeout seconds of failures. Other exit
-codes: 3 the cluster refuses or has another history, or --existing finds no backup; 5 objects stay missing or damaged;
-6 records are lost on every node; 78 wrong key.")]
+codes: 3 the cluster refuses or has another history, the backup is not there, or a key of the original's backup is left out;
+5 objects stay missing or damaged; 6 records are lost on every node; 78 wrong key.")]
 pub(crate) struct RunArgs {
     /// Where the backup goes: s3://BUCKET/PREFIX, file:///DIR or a path
     #[arg(long, env = "TERCET_BACKUP_URL", value_name = "URL")]
@@ -77,9 +77,12 @@ pub(crate) struct RunArgs {
     keys: KeyArgs,
     #[command(flatten)]
     vault: VaultArgs,
-    /// Never begins a new backup: refuses a store without this cluster's backup, and waits if the backup vanishes while it runs
+    /// Never begins a new backup, not even in a store that the cluster does not know
     #[arg(long)]
     existing: bool,
+    /// Begins a new backup with the given keys if the store has none, although the cluster knows the store, or an earlier key is left out
+    #[arg(long, conflicts_with = "existing")]
+    begin: bool,
     /// Ends after one complete point
     #[arg(long)]
     once: bool,
@@ -173,8 +176,7 @@ impl Runner {
             url: store.url().to_owned(),
             writer: Writer::new(store.clone(), keys.clone(), CUTS)
                 .with_agreed_time()
-                .giving_up_offloaded(args.repair)
-                .needing_existing(args.existing),
+                .giving_up_offloaded(args.repair),
             reported_refills: 0,
             store,
             keys,
@@ -301,17 +303,18 @@ impl Runner {
             );
         }
         if self.cluster != Some(view.cluster) {
-            let former = match predecessor(&self.store, &self.keys, view.cluster, &mut live) {
-                Err(BackupError::Source(_)) if live.has_holes(Some(0)) => None,
-                former => former?,
-            };
-            if let Some(former) = former {
-                self.writer.succeed(&former)?;
+            let is_insisting = self.args.begin && self.cluster.is_none();
+            let needs_existing =
+                self.args.existing || !is_insisting && begin::is_known(&self.store, &view, &live)?;
+            if !needs_existing && !is_insisting {
+                begin::ensure_no_key_is_forgotten((&self.store, &self.keys), &view, &mut live)?;
             }
+            self.writer.need_existing(needs_existing);
             self.writer
                 .prepare(view.cluster)?
                 .iter()
                 .for_each(|warning| notify(Notice::BackupStore, &printable(warning)));
+            self.writer.need_existing(true);
             self.cluster = Some(view.cluster);
         }
         // Where the nodes have lost records, only a whole reading tells whether the store still has them.

@@ -1,4 +1,4 @@
-//! `tercet backup verify`: reads a whole backup, and on request replays it and compares it with its cluster.
+//! `tercet backup verify`: reads a whole backup, compares it with its cluster, and on request replays it.
 //!
 //! Invariant: exit code 0 means that each epoch's newest point can be restored, and that no object is damaged and no record lost.
 
@@ -31,13 +31,16 @@ use crate::common::store_args::{StoreArgs, left_out};
 Examples:
   tercet backup verify --from /mnt/backup --key-file backup.key
   tercet backup verify --from s3://bank/ledger --key-file backup.key --deep --endpoint c1:7201
+  tercet backup verify --from /mnt/backup --key-file safe.key --offline
 
 It decrypts every object, recomputes the ids of the units, and checks that every point has its objects. It judges each key that the backup names, also
-those that are not given. It only reads, and may run beside a
-backup or a prune. It checks every cluster of the store, unless --cluster or --endpoint names one.
+those that are not given. It only reads, and may run beside a backup or a prune.
 
-Exit code 5 names what is missing or damaged; `tercet backup run --repair` writes it again from the running cluster. A store that was set back
-to an earlier time looks intact: only --endpoint shows that. Exit code 6: the keys open only some of the clusters, and those are intact; or
+It compares the backup with the running cluster, which needs the role backup: a store that was set back to an earlier time looks intact in
+itself. With --offline it asks no node, and checks every cluster of the store, unless --cluster names one.
+
+Exit code 1: the cluster does not answer. Exit code 5 names what is missing, damaged or set back; `tercet backup run --repair` writes it again
+from the running cluster. Exit code 6: the keys open only some of the clusters, and those are intact; or
 records are lost on every node and in the store. Exit code 78: wrong key.")]
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
@@ -50,17 +53,13 @@ pub(crate) struct VerifyArgs {
     /// Where the scratch index is made; by default in the directory for temporary files
     #[arg(long, value_name = "DIR", requires = "deep")]
     scratch: Option<PathBuf>,
-    /// Also compares with the running cluster at this client address; needs the role backup
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    endpoint: Vec<String>,
-    /// The directory with this client's certificates, for --endpoint
-    #[arg(long, env = "TERCET_CERTS", value_name = "DIR")]
-    certs: Option<PathBuf>,
-    /// How long a request to the cluster may take, repetitions included: seconds, or a duration such as 2m
-    #[arg(long, value_name = "DURATION", default_value = "30", value_parser = crate::parse_timeout)]
-    timeout: Duration,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    /// Asks no cluster, so a store that was set back or is stale goes unnoticed
+    #[arg(long)]
+    offline: bool,
     /// Fails if the newest point lacks records and is older than this; by default, when the nodes call it stale
-    #[arg(long, value_name = "SPAN", value_parser = span, requires = "endpoint")]
+    #[arg(long, value_name = "SPAN", value_parser = span, conflicts_with = "offline")]
     max_age: Option<Duration>,
     #[command(flatten)]
     anyway: AnywayArgs,
@@ -81,14 +80,16 @@ struct Report {
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let (store, keys, given) = (args.store.store()?, args.keys.load(), args.anyway.given()?);
-    let endpoint = (!args.endpoint.is_empty())
-        .then(|| EndpointArgs::of(args.endpoint.clone(), args.certs.clone()).with_timeout(args.timeout));
-    let mut nodes = endpoint.as_ref().map(Nodes::new).transpose()?;
-    let mut live = nodes.as_mut().map(Nodes::look).transpose()?;
+    let mut nodes = (!args.offline).then(|| Nodes::new(&args.endpoint)).transpose()?;
+    let mut live = nodes.as_mut().map(Nodes::look).transpose().map_err(|error| {
+        Failure::from(error).while_doing(
+            "the backup cannot be compared with its cluster, and only --offline does without that",
+        )
+    })?;
     let clusters = match (&live, args.store.cluster) {
         (Some((view, _)), Some(named)) if named != view.cluster => {
             return Err(Failure::input(format!(
-                "--endpoint names the cluster {}, not {named}",
+                "--endpoint names the cluster {}, not {named}; --offline checks the backup of a cluster that does not run",
                 view.cluster
             )));
         }
@@ -124,12 +125,18 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         (true, _) => {
             "the backup has all that the cluster has, but LACKS RECORDS that were lost on every node"
         }
+        (false, true) if args.offline => {
+            "the backup is intact in itself; it was not compared with its cluster"
+        }
         (false, true) => "the backup is intact",
         (false, false) => "the clusters that were read are intact",
     };
     report.lines.extend(is_intact.then(|| verdict.to_owned()));
     let is_complete = closed.is_empty() && (report.lost.is_empty() || given.allows(Doubt::LostRecords));
-    let json = || json!({ "ok": is_intact && is_complete, "clusters": report.clusters }).to_string();
+    let json = || {
+        json!({ "ok": is_intact && is_complete, "compared": !args.offline, "clusters": report.clusters })
+            .to_string()
+    };
     even_unread(print(&if args.json { json() } else { report.lines.join("\n") }))?;
     if !report.damage.is_empty() {
         let advice = "`tercet backup run --repair` writes objects again from the running cluster";
