@@ -18,7 +18,7 @@ impl InProcess {
     pub(crate) async fn start(topology: &Topology, dir: &Path) -> Result<Self> {
         let mut servers = Vec::new();
         for node in &topology.nodes {
-            let config = ServerConfig::new(topology.clone(), &node.name, dir.join(&node.name));
+            let config = ServerConfig::trial(topology.clone(), &node.name, dir.join(&node.name));
             let server = Box::pin(Server::start(config)).await;
             servers.push(server.with_context(|| format!("starting node {}", node.name))?);
         }

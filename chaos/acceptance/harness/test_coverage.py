@@ -19,7 +19,7 @@ NEED_NO_TRIAL = {
     *("journal create", "journal amend", "account declare", "account alias", "account delegate", "account limit"),
     *("account reserve", "account freeze", "account open", "account close", "day seal"),
     # They operate a cluster that has all its data.
-    *("serve", "dev", "topology", "member list", "member add", "member promote", "member remove", "level", "policy", "transfer"),
+    *("serve", "init", "dev", "topology", "member list", "member add", "member promote", "member remove", "level", "policy", "transfer"),
     *("switchover", "evacuate", "drill", "backup forget", "archive cut", "access", "approval", "certs", "keys"),
     # They need no cluster.
     *("context", "man", "completions"),

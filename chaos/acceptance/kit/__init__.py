@@ -11,6 +11,8 @@ import os
 
 # Nodes are started while channels are open: gRPC's handlers around fork would end some of the children.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+# A trial of real clusters gives its nodes the value 0.
+os.environ.setdefault("TERCET_TRIAL", "1")
 
 from kit.access import grant
 from kit.client import Client, Refused, eventually

@@ -85,7 +85,9 @@ impl Launcher {
         command.extend(["--data-dir".into(), node.data_dir.clone().into()]);
         command.extend(node.flags.iter().map(OsString::from));
         let program = PathBuf::from(command.remove(0));
-        let mut environment = node.environment.clone();
+        // A variable, because earlier releases lack the flag.
+        let mut environment = vec![("TERCET_TRIAL", "1".to_owned())];
+        environment.extend(node.environment.iter().cloned());
         environment.extend(self.pki.as_ref().map(|pki| pki.of_node(&node.name)));
         let child = self.nursery.start(&node.name, &program, &command, &environment, &node.log)?;
         let _nursery = Arc::clone(&self.nursery);

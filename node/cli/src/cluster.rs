@@ -2,6 +2,7 @@
 
 pub mod console;
 pub(crate) mod health;
+pub(crate) mod init;
 pub(crate) mod level;
 pub(crate) mod member;
 pub(crate) mod policy;

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `journals` | journal, pay, append, read, tail, entry, find, balance, account, hold, reverse, export |
 //! | `clearing` | import, deliver, calendar, session, day, positions, settle, statement, reconcile, prove, pack |
-//! | `cluster` | health, status, console, topology, member, level, policy, transfer, switchover, evacuate, verify |
+//! | `cluster` | init, health, status, console, topology, member, level, policy, transfer, switchover, evacuate, verify |
 //! | `recovery` | recovery, drill, takeover, certificate, rejoin, failback, salvage, epoch |
 //! | `storage` | backup, restore, archive, inspect, migrate |
 //! | `security` | access, approval, audit, certs, keys |
@@ -31,7 +31,7 @@ pub use clearing::{positions, settle};
 pub use cluster::health::UNKNOWN as HEALTH_UNKNOWN;
 pub use cluster::topology::zone_and_site_losses;
 pub use cluster::{console, status, verify};
-use cluster::{health, level, member, policy, switchover, topology, transfer};
+use cluster::{health, init, level, member, policy, switchover, topology, transfer};
 pub use common::connect::parse_timeout;
 pub use common::{exit, offload_args, output, sample};
 use exit::Failure;
@@ -129,6 +129,8 @@ pub enum Verb {
     /// Shows and changes which nodes belong to the cluster
     #[command(subcommand)]
     Member(member::MemberCommand),
+    /// Founds a new cluster, with its first access table
+    Init(init::InitArgs),
     /// Shows or raises the level (the cluster version), which ends an upgrade
     #[command(subcommand)]
     Level(level::LevelCommand),
@@ -226,6 +228,7 @@ async fn dispatch(verb: Verb) -> Result<(), Failure> {
         Verb::Drill(command) => drill::drill(command).await,
         Verb::Transfer(args) => transfer::transfer(args).await,
         Verb::Member(command) => member::member(command).await,
+        Verb::Init(args) => init::init(args).await,
         Verb::Level(command) => level::level(command).await,
         Verb::Access(command) => access::access(command).await,
         Verb::Approval(command) => approval::approval(&command),

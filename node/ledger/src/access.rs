@@ -1,7 +1,7 @@
 //! Who may do what. Pure.
 //!
 //! Operators write the access table (`tercet access apply`), and every node follows the one in the log of group 0. As long as there is none,
-//! whoever has a client's certificate may do everything. With one, whatever it does not grant is refused.
+//! a client's certificate may do nothing, but everything in a trial. With one, whatever it does not grant is refused.
 //!
 //! ```toml
 //! [[grants]]

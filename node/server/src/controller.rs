@@ -195,12 +195,17 @@ async fn take_part(node: Arc<Node>) {
         "started",
         format!("node {} takes part, incarnation {}", node.name, node.identity.incarnation()),
     );
-    let Some(turn) = voters.iter().position(|id| *id == own).filter(|_| !node.joins) else { return };
+    let Some(turn) = voters.iter().position(|id| *id == own) else { return };
     let turn = FORMING_TURN.saturating_mul(u32::try_from(turn).unwrap_or(u32::MAX));
-    let ready_since = Instant::now();
+    let mut ready_since = Instant::now();
     for group in 0..node.groups.count() {
         let group = node.groups.when_running(group).await;
         while !group.is_initialized().await {
+            if !node.founding.is_allowed() {
+                tokio::time::sleep(HELLO_PAUSE).await;
+                ready_since = Instant::now();
+                continue;
+            }
             let answers = hello_all(&node, HELLO_TIMEOUT, &[]).await;
             let voters_fresh =
                 voters.iter().filter(|id| **id == own || answers.get(id).is_some_and(|a| a.fresh)).count();
@@ -304,7 +309,12 @@ async fn keep_registry(node: Arc<Node>, form_level: u16) {
             }
             // A migrated log has its registrations before it gets an id, and a node that replays its log knows of its cluster.
             let is_new = missing.len() == node.topology.nodes.len() && node.topology.cluster().is_none();
-            form(&node, &group, is_new.then_some(form_level)).await;
+            match node.founding.first_table() {
+                _ if !is_new => form(&node, &group, None).await,
+                Some(access) => form(&node, &group, Some(NewCluster { form_level, access })).await,
+                // `tercet init` has ended too early, and must be run again.
+                None => pause = REGISTRY_PAUSE,
+            }
             continue;
         }
         if missing.is_empty() {
@@ -321,15 +331,23 @@ async fn keep_registry(node: Arc<Node>, form_level: u16) {
     }
 }
 
-/// Gives the cluster its id. A new one gets its level in the same proposal, so nobody sees it below that: `form_level`, or less if a
-/// voter speaks less.
-async fn form(node: &Node, zero: &Group, form_level: Option<u16>) {
+/// What a cluster begins with.
+struct NewCluster {
+    /// Its level, unless a voter speaks less.
+    form_level: u16,
+    /// Its access table. Empty: none.
+    access: String,
+}
+
+/// Gives the cluster its id. A new one gets its level and its access table in the same proposal, so nobody sees it without them.
+async fn form(node: &Node, zero: &Group, new: Option<NewCluster>) {
     let topology = Box::new(node.topology.said().clone());
     let mut commands = vec![Command::FormCluster { cluster_id: rand::random(), topology }];
-    if let Some(form_level) = form_level {
+    if let Some(NewCluster { form_level, access }) = new {
         let seen = all_processes(node).await;
         let spoken = node.topology.voters().filter_map(|voter| Some(seen.get(&voter.id)?.level));
         commands.push(Command::RaiseLevel { level: spoken.fold(form_level, u16::min), outside: Vec::new() });
+        commands.extend((!access.is_empty()).then_some(Command::SetAccess { follows: 0, toml: access }));
     }
     let prepared: Result<Vec<_>, _> =
         commands.iter().map(|one| PreparedCommand::new(one).map(Arc::new)).collect();

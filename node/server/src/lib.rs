@@ -8,6 +8,7 @@
 //! | `safety` | whether payments are accepted, whether this node counts as a voter, and whether a change would stop them |
 //! | [`audit`] | what operators have done |
 //! | `alarms` | caps, unsettled sessions, and what a calendar says is overdue |
+//! | `founding` | whether a node with an empty log may found a cluster |
 //! | `backup_age` | the newest point that a backup has reported |
 //! | [`drill`] | the faults that a drill has imposed on the lines to other nodes |
 //! | [`ballast`], [`descriptors`] | space that is kept free so that a node can start on a full disk; the limit on open files |
@@ -21,6 +22,7 @@ pub mod controller;
 mod copy_on_write;
 pub mod descriptors;
 pub mod drill;
+mod founding;
 pub mod metrics;
 pub mod node;
 pub mod rpc;

@@ -18,6 +18,7 @@ use crate::copy_on_write::Overwrites;
 use crate::descriptors::Descriptors;
 use crate::doors::Doors;
 use crate::drill::Faults;
+use crate::founding::Founding;
 use crate::identity::Identity;
 use crate::metrics::Metrics;
 use crate::raft::network::peers::Peers;
@@ -40,7 +41,7 @@ pub struct Node {
     pub descriptors: Descriptors,
     /// The limits for callers.
     pub doors: Doors,
-    /// The access table. None: there is none, and every certificate may do everything.
+    /// The access table. None: there is none. Then a certificate may do everything in a trial, and nothing otherwise.
     pub access: watch::Sender<Option<Arc<Table>>>,
     /// Whether that is known. Before, this node lets nobody do anything: another one may have a table.
     pub access_known: watch::Sender<bool>,
@@ -62,8 +63,10 @@ pub struct Node {
     pub(crate) awaited: watch::Sender<Option<String>>,
     /// Whether the log was empty when the node started.
     pub fresh: bool,
-    /// Whether it only joins a cluster that exists, and never forms one.
-    pub joins: bool,
+    /// Whether its cluster is not for real money.
+    pub trial: bool,
+    /// Whether it may found a cluster.
+    pub(crate) founding: Founding,
     /// Whether its operator has confirmed that the data directory is not encrypted.
     pub(crate) unencrypted: bool,
     /// What its peers have last reported of its encryption.
@@ -80,6 +83,11 @@ pub(crate) struct EncryptionRecord {
 }
 
 impl Node {
+    /// Whether it lets no certificate do anything, because its cluster has no access table.
+    pub(crate) fn lacks_table(&self) -> bool {
+        !self.trial && self.identity.certs().is_some() && self.access.borrow().is_none()
+    }
+
     /// Runs a task that the node cannot do without. If it panics, the node ends.
     pub fn vital<F: Future<Output = ()> + Send>(&self, task: F) -> impl Future<Output = ()> + Send + use<F> {
         let events = self.events.clone();

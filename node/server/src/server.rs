@@ -5,12 +5,14 @@
 
 mod attach;
 mod certs;
+mod error;
 mod listeners;
 mod log;
 mod migrate;
 mod options;
 mod parts;
 mod ready;
+mod real;
 mod shorten;
 mod stop;
 
@@ -21,11 +23,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tercet_proto::tls::{Certs, Name, Port, Who};
-use tercet_proto::topology::{self, DiskSetting, Topology};
-use tercet_storage::disk::DiskError;
-use tercet_storage::index::{IndexError, TableOptions};
-use tercet_storage::{LogError, StoreId};
+use tercet_proto::tls::{Certs, Port, Who};
+use tercet_proto::topology::{DiskSetting, Topology};
+use tercet_storage::StoreId;
+use tercet_storage::index::TableOptions;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -37,18 +38,18 @@ use crate::ballast;
 use crate::clock::{Clock, now_us};
 use crate::controller;
 use crate::copy_on_write::Overwrites;
-use crate::data_dir::{self, DataDirError};
-use crate::descriptors::{Descriptors, TooFewDescriptors};
+use crate::data_dir;
+use crate::descriptors::Descriptors;
 use crate::doors::{Doors, Doorway};
 use crate::drill::Faults;
+use crate::founding::Founding;
 use crate::identity::migrated::Migrated;
-use crate::identity::{Drawn, Identity, IdentityError, format, key};
-use crate::keys::ConvertError;
+use crate::identity::{Drawn, Identity, format, key};
 use crate::metrics::Metrics;
 use crate::node::{Events, Node};
 use crate::proof::ProofFiles;
-use crate::raft::group::{Group, GroupError};
-use crate::raft::network::peers::{BadAddress, Peers};
+use crate::raft::group::Group;
+use crate::raft::network::peers::Peers;
 use crate::raft::network::transport::Transport;
 use crate::replica::original::is_original;
 use crate::replica::{Parts, Replica};
@@ -58,6 +59,7 @@ use crate::succession::{fence, logs};
 use crate::telemetry;
 use crate::topology_truth::{Truth, TruthError, kept_timing};
 
+pub use self::error::ServerError;
 pub use self::options::StartOptions;
 pub use self::parts::{Opened, open_parts};
 
@@ -72,7 +74,9 @@ pub struct ServerConfig {
     pub data_dir: PathBuf,
     /// The disk backend.
     pub disk: DiskSetting,
-    /// Whether a node with an empty directory only joins a cluster that exists, and never forms one.
+    /// Whether the cluster is not for real money. Then it needs no certificates, access table or real disk, and founds itself.
+    pub trial: bool,
+    /// Whether a node of a trial waits like any other if its directory is empty.
     pub joins: bool,
     /// The node's certificates. With them it speaks only TLS, on all ports.
     pub certs: Option<Arc<Certs>>,
@@ -89,120 +93,18 @@ impl ServerConfig {
             topology,
             node: node.into(),
             data_dir: data_dir.into(),
+            trial: false,
             joins: false,
             certs: None,
             distances: BTreeMap::new(),
         }
     }
-}
 
-/// Why a node does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum ServerError {
-    /// The topology is invalid.
-    #[error("topology: {0}")]
-    Topology(#[from] topology::TopologyError),
-    /// The file differs from the cluster's topology, or this node's copy of that cannot be read.
-    #[error(transparent)]
-    Truth(#[from] TruthError),
-    /// The topology has no such node.
-    #[error("topology: there is no node {node:?}; it has {known}")]
-    UnknownNode {
-        /// The requested name.
-        node: String,
-        /// The existing names.
-        known: String,
-    },
-    /// The limit of open files is too low.
-    #[error(transparent)]
-    Descriptors(#[from] TooFewDescriptors),
-    /// A port cannot be opened.
-    #[error("node {node}: nodes.{field} = {address:?}: {source}")]
-    Listen {
-        /// The node.
-        node: String,
-        /// Which of its addresses.
-        field: &'static str,
-        /// The address.
-        address: String,
-        /// The system's error.
-        source: std::io::Error,
-    },
-    /// An address other than loopback, without TLS.
-    #[error(
-        "node {node}: nodes.{field} = {address:?} is not a loopback address, and the node has no certificates: give it some with \
-         `--certs` (see `tercet certs`), or set `[security] insecure = true` to serve everybody in clear"
-    )]
-    Insecure {
-        /// The node.
-        node: String,
-        /// Which of its addresses.
-        field: &'static str,
-        /// The address.
-        address: String,
-    },
-    /// The certificates are another node's.
-    #[error("node {node}: the certificates in {dir} are for {name}")]
-    Certs {
-        /// The node.
-        node: String,
-        /// Where they are.
-        dir: PathBuf,
-        /// Whom they are for.
-        name: Name,
-    },
-    /// The data directory cannot be trusted.
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    /// io_uring is not available.
-    #[error("{0}; set `[storage] disk = \"portable\"` in the topology to use pwrite and fdatasync instead")]
-    NoIoUring(DiskError),
-    /// The disk cannot be used.
-    #[error("data directory {dir}: {source}")]
-    Disk {
-        /// The directory.
-        dir: PathBuf,
-        /// The disk's error.
-        source: DiskError,
-    },
-    /// The log cannot be opened.
-    #[error("data directory {dir}: {source}")]
-    Log {
-        /// The directory.
-        dir: PathBuf,
-        /// What is wrong with it.
-        source: LogError,
-    },
-    /// The index cannot be opened.
-    #[error("data directory {dir}: {source}")]
-    Index {
-        /// The directory.
-        dir: PathBuf,
-        /// What is wrong with it.
-        source: IndexError,
-    },
-    /// An index of an older level cannot be converted.
-    #[error(
-        "data directory {dir}: {source}. Nothing is lost: mend that, and start the node again in the same way"
-    )]
-    Migration {
-        /// The directory.
-        dir: PathBuf,
-        /// What is in the way.
-        source: ConvertError,
-    },
-    /// A peer's address is invalid.
-    #[error("topology: {0}")]
-    Peer(#[from] BadAddress),
-    /// A Raft group does not start.
-    #[error(transparent)]
-    Group(#[from] GroupError),
-    /// The metrics or reflection do not start.
-    #[error("services: {0}")]
-    Services(String),
+    /// A node of a cluster that is not for real money.
+    #[must_use]
+    pub fn trial(topology: Topology, node: impl Into<String>, data_dir: impl Into<PathBuf>) -> Self {
+        Self { trial: true, ..Self::new(topology, node, data_dir) }
+    }
 }
 
 pub use {ready::Readiness, stop::Stopped};
@@ -294,7 +196,7 @@ impl Server {
             unencrypted,
         } = options;
         let tables = TableOptions { filter_bytes: key_filter_bytes, ..TableOptions::default() };
-        let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
+        let ServerConfig { topology, node: name, data_dir, disk, trial, joins, certs, distances } = config;
         topology.validate()?;
         let entry = topology.node(&name).cloned().ok_or_else(|| ServerError::UnknownNode {
             node: name.clone(),
@@ -307,6 +209,9 @@ impl Server {
             return Err(ServerError::Certs { node: name, dir, name: subject.name });
         }
         certs.iter().for_each(|certs| certs::serve_as(certs, &entry));
+        if !trial {
+            real::ensure_fit(&name, &data_dir, certs.is_some() || topology.security.insecure)?;
+        }
         check_dir(&data_dir, &topology)?;
         self::migrate::admit(&data_dir, migrate)?;
         key::unlock_for_start(&data_dir, &keys)?;
@@ -344,8 +249,9 @@ impl Server {
         let (log, dir) = (opened.log.clone(), identity.dir().to_path_buf());
         attach::attach_stores(&log, &identity, &offload);
         let (stopping, stop) = watch::channel(false);
+        let founding = Founding::new(trial && !joins);
         let node = match build_node(topology, name, identity, opened, descriptors, clock, stop).await {
-            Ok(node) => crate::rpc::with_assessor(Node { joins, overwrites, unencrypted, ..node }),
+            Ok(node) => crate::rpc::with_assessor(Node { trial, founding, overwrites, unencrypted, ..node }),
             Err(error) => return Err(given_up(&log, &dir, error)),
         };
         for (peer, distance) in distances {
@@ -493,7 +399,8 @@ async fn build_node(
         admitted: watch::Sender::new(false),
         awaited: watch::Sender::new(None),
         fresh,
-        joins: false,
+        trial: false,
+        founding: Founding::default(),
         unencrypted: false,
         reported_encryption: watch::Sender::default(),
         stopping,

@@ -19,6 +19,7 @@ use crate::clock::now_us;
 use crate::controller::contact::describe_clock;
 use crate::controller::{alone, drills, encryption_alarm};
 use crate::epoch::Standing as InEpoch;
+use crate::founding::{NO_TABLE, WAITS_FOR_CLUSTER};
 use crate::ledger::{Operation, Preference};
 use crate::metrics::resident_bytes;
 use crate::node::Node;
@@ -145,6 +146,11 @@ impl Node {
             warnings
                 .push(self.awaited.borrow().clone().unwrap_or_else(|| format!("{whom} before taking part")));
         }
+        if self.fresh && self.identity.cluster_id().is_empty() && !self.founding.is_allowed() {
+            warnings.push(WAITS_FOR_CLUSTER.into());
+        } else if *self.access_known.borrow() && self.lacks_table() {
+            warnings.push(NO_TABLE.into());
+        }
         warnings.extend(self.warn_of_others());
         // Only a node that takes part is told of new points.
         let takes_part =
@@ -176,6 +182,7 @@ impl Node {
                 .map(|Preference { first, avoided }| v1::LeaderPreference { first, avoided }),
             operation: self.operation().map(running),
             topology_differences,
+            trial: self.trial,
             allows_drills: self.topology.drills.allow,
             fault: fault.unwrap_or_default(),
             certificate,
@@ -221,7 +228,7 @@ impl Node {
 
     /// Whether the cluster's registry lacks this node's data directory, as far as this node has applied the log. That is also the
     /// case while the cluster is being formed: entries are acknowledged before their holders are registered.
-    fn is_unregistered(&self) -> bool {
+    pub(crate) fn is_unregistered(&self) -> bool {
         let Ok(zero) = self.group_zero() else { return false };
         zero.state().ledger().registered_incarnation(self.identity.node_id()).is_none()
     }

@@ -34,6 +34,7 @@ const HEADINGS: [(&str, &[&str]); 8] = [
     (
         "Cluster",
         &[
+            "init",
             "health",
             "status",
             "console",

@@ -55,7 +55,8 @@ fn flag<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
 
 /// Whether a context can give a subcommand its endpoints or its certificates.
 fn takes_context(command: &Command) -> bool {
-    command.get_name() != "serve" && flag(command, "certs").is_some_and(|certs| certs.get_env().is_some())
+    !["serve", "init"].contains(&command.get_name())
+        && flag(command, "certs").is_some_and(|certs| certs.get_env().is_some())
 }
 
 /// Adds the flags and the help that come from here.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use clap::builder::ArgPredicate;
+use clap::builder::{ArgPredicate, BoolishValueParser};
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{Topology, port_of};
 use tercet_storage::LogError;
@@ -29,10 +29,12 @@ use tercet_cli::output::{Notice, notice, notify};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1
+  tercet serve --topology topology.toml --node a1 --data-dir data/a1 --trial
   tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --certs /etc/tercet/a1 --bind 0.0.0.0
-  tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --key-file /etc/tercet/city.key
-  tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --offload s3://north/tercet --offload /mnt/south --offload-key-file /etc/tercet/backup.key
+  tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --certs /etc/tercet/a1 --key-file /etc/tercet/city.key
+  tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --certs /etc/tercet/a1 --offload s3://north/tercet --offload /mnt/south --offload-key-file /etc/tercet/backup.key
+
+A node with an empty directory joins its cluster, or waits until `tercet init` founds one.
 
 With a key, a new data directory is encrypted, and any one of the keys opens it later.
 
@@ -43,7 +45,7 @@ The node serves when it has said `tercet: node NAME serving clients on ADDRESS` 
 it cleanly: what it leads is handed over, callers are let finish for a second; a second signal stops it at once. SIGHUP makes it
 read its certificates again, and never stops it. Exit code 70
 means that a write or flush failed: look at the disk before starting the node again. Exit code 78 means that the data
-directory is not whole, is another node's, has an older or newer format, lacks the room to be migrated, or needs another key: the message says which, and what to do.
+directory is not whole, is on tmpfs, is another node's, has an older or newer format, lacks the room to be migrated, or needs another key: the message says which, and what to do.
 
 TERCET_LOG filters the log on standard error. TERCET_LOG_FORMAT=json makes every line of it a JSON object.")]
 pub(crate) struct ServeArgs {
@@ -53,9 +55,8 @@ pub(crate) struct ServeArgs {
     /// Which node of the topology this is.
     #[arg(long, value_name = "NAME")]
     node: String,
-    /// With an empty data directory: joins a cluster that exists, and never forms one
-    #[arg(long)]
-    join: bool,
+    #[command(flatten)]
+    trial: TrialArgs,
     /// Converts a data directory of levels 1 to 4. Stop all nodes first; there is no way back. A newer directory is left as it is
     #[arg(long)]
     migrate: bool,
@@ -103,6 +104,17 @@ pub(crate) struct ServeArgs {
     single_store: bool,
     #[command(flatten)]
     forming: FormingArgs,
+}
+
+/// What concerns only a cluster that is not for real money.
+#[derive(Debug, Args)]
+struct TrialArgs {
+    /// The cluster is not for real money: it may run without certificates, without an access table and on tmpfs, and it founds itself
+    #[arg(long, env = "TERCET_TRIAL", value_parser = BoolishValueParser::new())]
+    trial: bool,
+    /// With an empty data directory: joins a cluster that exists, and founds none by itself. That is the default, unless --trial is given
+    #[arg(long)]
+    join: bool,
 }
 
 /// The memory for the filters of keys.
@@ -191,8 +203,9 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
         let failed = |error| Failure::failed(format!("--ready-listen {address}: {error}"));
         readiness = Some(Readiness::listen(address).await.map_err(failed)?);
     }
+    let TrialArgs { trial, join: joins } = args.trial;
     let config =
-        ServerConfig { joins: args.join, certs, ..ServerConfig::new(topology, args.node, args.data_dir) };
+        ServerConfig { trial, joins, certs, ..ServerConfig::new(topology, args.node, args.data_dir) };
     let mut options = StartOptions::default();
     (options.form_level, options.bind) = (args.forming.form_level, args.bind);
     options.key_filter_bytes = args.filters.bytes(memory::limit_bytes());
@@ -279,13 +292,16 @@ pub(super) fn exit_of(error: &ServerError) -> Exit {
         ServerError::Identity(IdentityError::Damaged { .. } | IdentityError::Foreign { .. }) => {
             Exit::Directory
         }
-        ServerError::Truth(TruthError::Level { .. }) | ServerError::Certs { .. } => Exit::Directory,
+        ServerError::Truth(TruthError::Level { .. })
+        | ServerError::Certs { .. }
+        | ServerError::Volatile { .. } => Exit::Directory,
         ServerError::Migration { source: ConvertError::NoRoom { .. }, .. } => Exit::Directory,
         ServerError::Log { source: LogError::Failed(_), .. } => Exit::Storage,
         ServerError::Truth(TruthError::Differs { .. })
         | ServerError::Topology(_)
         | ServerError::UnknownNode { .. }
         | ServerError::Insecure { .. }
+        | ServerError::NoCerts(_)
         | ServerError::Peer(_) => Exit::Input,
         _ => Exit::Failed,
     }

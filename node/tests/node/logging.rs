@@ -32,7 +32,7 @@ impl Node {
         let file = dir.join("topology.toml");
         std::fs::write(&file, toml::to_string(topology).expect("a topology")).expect("a file");
         let child = Command::new(env!("CARGO_BIN_EXE_tercet"))
-            .args(["serve", "--node", "a1", "--topology"])
+            .args(["serve", "--trial", "--node", "a1", "--topology"])
             .arg(&file)
             .arg("--data-dir")
             .arg(dir.join("a1"))

@@ -85,6 +85,7 @@ const LAYERS: &[&str] = &[
     "doors",
     "room",
     "backup_age",
+    "founding",
     "ballast",
     "copy_on_write",
     "placement",

@@ -5,7 +5,7 @@ use tercet_node::server::{Server, ServerConfig};
 use tercet_proto::topology::Topology;
 
 fn config(topology: &Topology, node: &str, dir: &std::path::Path) -> ServerConfig {
-    ServerConfig::new(topology.clone(), node, dir)
+    ServerConfig::trial(topology.clone(), node, dir)
 }
 
 async fn refusal(config: ServerConfig) -> String {

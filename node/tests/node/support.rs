@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     pub fn config(&self, name: &str) -> ServerConfig {
-        ServerConfig::new(self.topology.clone(), name, self.dir.path().join(name))
+        ServerConfig::trial(self.topology.clone(), name, self.dir.path().join(name))
     }
 
     /// Where a node keeps its log.

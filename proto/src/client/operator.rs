@@ -4,6 +4,7 @@ use super::router::Prefer;
 use super::run::Call;
 use super::{Client, ClientError, admin};
 use crate::v1;
+use crate::v1::peer_client::PeerClient;
 
 impl Client {
     /// The status of the node at this endpoint. Makes one attempt and asks no other node.
@@ -12,6 +13,18 @@ impl Client {
         let limit = self.shared.options.attempt_timeout;
         let send = |channel, request| async move { admin(channel).get_status(request).await };
         self.run_at(Call::read(None, Prefer::Any), endpoint, request, limit, send).await
+    }
+
+    /// Lets the node with this peer address found a cluster. Makes one attempt, and needs a node's certificate.
+    #[doc(hidden)]
+    pub async fn found(
+        &self,
+        peer: &str,
+        request: v1::FoundRequest,
+    ) -> Result<v1::FoundResponse, ClientError> {
+        let limit = self.shared.options.attempt_timeout;
+        let send = |channel, request| async move { PeerClient::new(channel).found(request).await };
+        self.run_at(Call::read(None, Prefer::Any), peer, request, limit, send).await
     }
 
     /// The topology, from any node.

@@ -4312,6 +4312,9 @@ pub struct NodeStatus {
     /// The abandoned histories that are neither salvaged nor written off. They are not in `warnings`, because the node itself is sound.
     #[prost(message, repeated, tag = "142")]
     pub unsalvaged: ::prost::alloc::vec::Vec<UnsalvagedHistory>,
+    /// It was started with `--trial`: its cluster is not for real money.
+    #[prost(bool, tag = "150")]
+    pub trial: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnsalvagedHistory {
@@ -5745,7 +5748,7 @@ pub struct RecordDrillResponse {
 pub struct GetAccessRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccessTable {
-    /// 0: there is none, and every certificate may do everything.
+    /// 0: there is none, and only in a trial may a certificate do anything.
     #[prost(uint64, tag = "1")]
     pub version: u64,
     #[prost(string, tag = "2")]
@@ -9224,6 +9227,32 @@ pub struct FetchFileResponse {
     #[prost(uint64, tag = "5")]
     pub log_batch: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundRequest {
+    /// The cluster's name and the id of the node that the caller means.
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
+    /// The first access table. Only without TLS it may be empty.
+    #[prost(string, tag = "3")]
+    pub access: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundResponse {
+    /// Hex; empty until the cluster has been founded.
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The cluster's access table, which is empty if it has none. Absent: the node does not know yet.
+    #[prost(string, optional, tag = "2")]
+    pub access: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the node takes requests.
+    #[prost(bool, tag = "3")]
+    pub serves: bool,
+    /// Those of its status.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// Generated client implementations.
 pub mod peer_client {
     #![allow(
@@ -9333,6 +9362,26 @@ pub mod peer_client {
             let path = http::uri::PathAndQuery::from_static("/tercet.v1.Peer/Hello");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Peer", "Hello"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// `tercet init` repeats this at every node: an empty one may found a cluster for the next seconds, and a cluster without an access table
+        /// gets this one.
+        pub async fn found(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FoundRequest>,
+        ) -> std::result::Result<tonic::Response<super::FoundResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Frugal::default();
+            let path = http::uri::PathAndQuery::from_static("/tercet.v1.Peer/Found");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Peer", "Found"));
             self.inner.unary(req, path, codec).await
         }
         /// A bidirectional stream per follower and group for log entries, and one for heartbeats.
@@ -9604,6 +9653,12 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::HelloRequest>,
         ) -> std::result::Result<tonic::Response<super::HelloResponse>, tonic::Status>;
+        /// `tercet init` repeats this at every node: an empty one may found a cluster for the next seconds, and a cluster without an access table
+        /// gets this one.
+        async fn found(
+            &self,
+            request: tonic::Request<super::FoundRequest>,
+        ) -> std::result::Result<tonic::Response<super::FoundResponse>, tonic::Status>;
         /// Server streaming response type for the AppendEntries method.
         type AppendEntriesStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::PeerAppendResponse, tonic::Status>,
@@ -9807,6 +9862,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HelloSvc(inner);
+                        let codec = crate::codec::Frugal::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Peer/Found" => {
+                    #[allow(non_camel_case_types)]
+                    struct FoundSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::FoundRequest>
+                    for FoundSvc<T> {
+                        type Response = super::FoundResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FoundRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::found(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FoundSvc(inner);
                         let codec = crate::codec::Frugal::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

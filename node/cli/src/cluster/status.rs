@@ -108,6 +108,9 @@ pub fn describe(views: &[NodeView]) -> String {
         }
     }
     text.push_str(&operation_lines(views));
+    if views.iter().any(|view| view.status.as_ref().is_ok_and(|status| status.trial)) {
+        text.push_str("\ntrial: this cluster is not for real money");
+    }
     if let Some(backup) = backup(views) {
         let (age, at) = (backup.age_seconds, utc(backup.point_at_us));
         let stale = if backup.stale { "STALE, " } else { "" };

@@ -171,7 +171,7 @@ pub fn show(node: &Node) -> Result<v1::AccessTable, Refusal> {
 
 /// Checks that the nodes which a table leaves can replace it: a denied one counts as lost. With a serial number only a certificate is denied, and
 /// the node can get another one.
-fn ensure_replaceable(table: &Table, voters: &BTreeSet<u64>) -> Result<(), String> {
+pub(crate) fn ensure_replaceable(table: &Table, voters: &BTreeSet<u64>) -> Result<(), String> {
     let left = voters.iter().filter(|voter| !table.denies(&Who::Node(**voter), "")).count();
     if 2 * left > voters.len() {
         return Ok(());

@@ -181,7 +181,9 @@ pub(super) fn ensure_takeover(
     request: &v1::TakeoverRequest,
     caller: Option<&str>,
 ) -> Result<(), Refusal> {
-    let Some(table) = node.access.borrow().clone() else { return Ok(()) };
+    // Without TLS nobody can sign, and anybody can replace the table.
+    let is_open = node.identity.certs().is_none() && node.topology.security.insecure;
+    let Some(table) = node.access.borrow().clone().filter(|_| !is_open) else { return Ok(()) };
     let call = Call::of("Takeover", &request.encode_to_vec())
         .map_err(|error| Refusal::new(Reason::Internal, "", error.to_string()))?;
     let needed = call.needs(table.approvals());

@@ -24,6 +24,7 @@ use super::dialled::Dialled;
 use super::{audit, refuse};
 use crate::access::{Act, Role, Table};
 use crate::doors::Connection;
+use crate::founding::{NO_TABLE, WAITS_FOR_CLUSTER};
 use crate::node::Node;
 use crate::replica::journal_not_found;
 
@@ -96,7 +97,9 @@ fn judged<'a>(
     connection: Option<&'a Connection>,
 ) -> Option<((&'a Connection, &'a Who), Arc<Table>)> {
     let connection = connection?;
-    Some(((connection, connection.caller()?), node.access.borrow().clone()?))
+    let caller = (connection, connection.caller()?);
+    let table = node.access.borrow().clone();
+    Some((caller, table.or_else(|| (!node.trial).then(Arc::default))?))
 }
 
 /// Whether the access table refuses the caller's certificate.
@@ -288,7 +291,11 @@ where
             if is_known {
                 return guard.call(request).await;
             }
-            let why = "this node does not know yet who may do what";
+            let why = if node.identity.cluster_id().is_empty() {
+                WAITS_FOR_CLUSTER
+            } else {
+                "this node does not know yet who may do what"
+            };
             Ok(refuse(Refusal::new(Reason::Recovering, "", why)).into_http())
         }
     }
@@ -335,7 +342,13 @@ where
                 return Either::Right(Box::pin(ready(Ok(refuse(refusal).into_http()))));
             }
         }
-        if let Some((caller, table)) = judged(node, Some(&connection)) {
+        if node.lacks_table() {
+            // Whoever installs it may see what it waits for.
+            if act != Some(Act::Enter) {
+                let refusal = Refusal::new(Reason::PermissionDenied, "", NO_TABLE);
+                return Either::Right(Box::pin(ready(Ok(refuse(refusal).into_http()))));
+            }
+        } else if let Some((caller, table)) = judged(node, Some(&connection)) {
             let refusal = if is_denied(node, &connection) || !may_call(&table, caller.1, path, act) {
                 Some(denied(node, caller, &format!("call {}", path.rsplit('/').next().unwrap_or_default())))
             } else if counts_at_once(path) {

@@ -112,6 +112,7 @@ impl v1::peer_server::Peer for PeerService {
     handlers! {
         PeerService:
         hello(v1::HelloRequest) -> v1::HelloResponse;
+        found(v1::FoundRequest) -> v1::FoundResponse;
         append_entries(Streaming<v1::PeerAppendRequest>) -> Answers<v1::PeerAppendResponse>;
         vote(v1::PeerVoteRequest) -> v1::PeerVoteResponse;
         pre_vote(v1::PeerVoteRequest) -> v1::PeerVoteResponse;

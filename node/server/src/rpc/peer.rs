@@ -1,13 +1,15 @@
 //! The Peer service: answers Raft's messages and other requests from the other nodes.
 //!
-//! Invariants: the header of every message is checked; a node that may not take part yet answers only Hello.
+//! Invariants: the header of every message is checked; a node that may not take part yet answers only Hello and Found.
 //!
 //! | file | purpose |
 //! |---|---|
 //! | `appends` | the streams of append requests |
+//! | `found` | the call of `tercet init` |
 //! | `parcels` | messages in pieces: forwarded appends, records for repair |
 
 mod appends;
+mod found;
 mod parcels;
 
 use std::pin::Pin;
@@ -341,7 +343,7 @@ impl PeerService {
         let members = if is_copied { electorate::to_wire(&this.node.electorate(0)) } else { None };
         // A quarantined group has records, so the node is not new.
         let running = this.node.groups.running();
-        let mut fresh = !this.node.joins && running.len() == this.node.groups.count() as usize;
+        let mut fresh = this.node.founding.is_allowed() && running.len() == this.node.groups.count() as usize;
         for group in running {
             fresh &= !group.is_initialized().await;
         }

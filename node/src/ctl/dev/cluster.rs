@@ -110,7 +110,7 @@ fn configs(distances: &Distances, data_dir: &Path) -> Vec<ServerConfig> {
         .map(|node| ServerConfig {
             disk,
             distances: distances.of(node.id),
-            ..ServerConfig::new(topology.clone(), &node.name, data_dir.join(&node.name))
+            ..ServerConfig::trial(topology.clone(), &node.name, data_dir.join(&node.name))
         })
         .collect()
 }

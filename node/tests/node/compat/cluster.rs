@@ -158,6 +158,7 @@ impl Cluster {
             .args(line.split_whitespace())
             .current_dir(self.folder.path())
             .env_remove("TERCET_CERTS")
+            .env("TERCET_TRIAL", "1")
             .env("TERCET_CONFIG", "contexts.toml")
             .env("TERCET_ENDPOINT", endpoints.join(","))
             .stdin(Stdio::null())

@@ -65,7 +65,16 @@ impl Fixture {
 
     /// Only for a node that must not start: it would run for ever.
     pub(super) fn serve(&self, node: &str, dir: &Path) -> Ran {
-        tercet(&[&"serve", &"--topology", &self.topology_file(), &"--node", &node, &"--data-dir", &dir])
+        tercet(&[
+            &"serve",
+            &"--trial",
+            &"--topology",
+            &self.topology_file(),
+            &"--node",
+            &node,
+            &"--data-dir",
+            &dir,
+        ])
     }
 
     fn expected<M: prost::Message + Default>(&self, file: &str, message: &str) -> Vec<M> {

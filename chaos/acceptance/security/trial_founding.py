@@ -1,0 +1,105 @@
+"""A cluster for real money is closed, and is founded on purpose: by `tercet init`, once, with every voter."""
+
+import shutil
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from kit import ALONE, Cluster, expect_refusal, grant, run_tercet, wait_for
+
+REAL = {"TERCET_TRIAL": "0"}
+TABLE = grant("svc/trial", "clearing-operator", "operator", journals=["*"]) + grant("human/security", "security-admin") + ALONE
+
+
+def init(cluster, table=TABLE, *flags, certs="a1", code=0):
+    """What `tercet init` says."""
+    with tempfile.NamedTemporaryFile("w", dir=cluster.dir) as file:
+        file.write(table)
+        file.flush()
+        key = ["--certs", cluster.pki.dir / certs] if cluster.pki else []
+        done = run_tercet("init", "--topology", cluster["a1"].topology, "--access", file.name, *key, *flags, code=code)
+    return done.stdout + done.stderr
+
+
+def assert_waits(cluster):
+    """All nodes have heard each other, which is when a trial would found itself."""
+    for node in cluster:
+        only_waits = lambda node=node: (status := node.status()) and [w for w in status.warnings if "tercet init" in w and "its log is empty" not in "".join(status.warnings)]
+        wait_for(f"{node.name} waits", only_waits)
+    assert not any(node.status().cluster_id or node.status().trial for node in cluster)
+
+
+def refused_starts(cluster):
+    node = cluster["a1"]
+    serve = ["serve", "--topology", node.topology, "--node", "a1"]
+    assert "has no certificates" in run_tercet(*serve, "--data-dir", node.dir, env=REAL, code=2).stderr
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
+        said = run_tercet(*serve, "--data-dir", Path(memory, "new/a1"), "--certs", cluster.pki.dir / "a1", env=REAL, code=78).stderr
+        assert "is on tmpfs" in said and not any(Path(memory).iterdir()), said
+    assert not node.dir.exists()
+
+
+def founded_once(dir):
+    with Cluster(dir, groups=2, tls=True, start=False) as cluster:
+        refused_starts(cluster)
+        for node in list(cluster)[:-1]:
+            node.start(env=REAL).wait_status()
+        assert "a node's key" in init(cluster, certs="svc-trial", code=2)
+        assert "nobody is security-admin" in init(cluster, grant("svc/trial", "monitor"), code=2)
+        assert "\n  c1: " in init(cluster, TABLE, "--timeout", "1", code=1)
+        cluster["c1"].start(env=REAL)
+        # The word of the failed command founds nothing later.
+        assert_waits(cluster)
+        with ThreadPoolExecutor() as pool:
+            (founded,) = set(pool.map(lambda certs: init(cluster, certs=certs), ["a1", "c1"]))
+        assert cluster["b1"].status().cluster_id in founded
+        cluster["b1"].client.create_journal("j")
+        cluster["c1"].client.append("j", ["first"])
+        cluster.pki.client("svc/prometheus")
+        assert "PERMISSION_DENIED" in cluster["a1"].refuses("journal", "list", certs="svc-prometheus")
+        assert init(cluster) == founded
+        assert "another access table" in init(cluster, TABLE + grant("svc/prometheus", "auditor"), code=3)
+        assert "not for real money" not in cluster["a1"].says("status")
+
+        cluster.kill(*cluster)
+        for node in cluster:
+            shutil.rmtree(node.dir)
+        assert_waits(cluster.start_all(env=REAL))
+
+
+def without_a_table(dir):
+    """A trial, or an earlier release, has founded it."""
+    with Cluster(dir, tls=True) as cluster:
+        cluster["a1"].client.create_journal("j")
+        assert "trial: this cluster is not for real money" in cluster["a1"].says("status")
+        cluster.kill(*cluster)
+        cluster.start_all(env=REAL)
+        for node in cluster:
+            wait_for(f"{node.name} is closed", lambda node=node: (status := node.status()) and "no access table" in "".join(status.warnings))
+        client = cluster["b1"].client
+        expect_refusal(lambda: client.append("j", ["first"]), "PERMISSION_DENIED")
+        expect_refusal(lambda: client.admin("SetAccess", toml=TABLE), "PERMISSION_DENIED")
+        init(cluster)
+        wait_for("the table is applied", lambda: cluster["b1"].command("journal", "list")[0])
+        assert "svc/trial" in cluster["b1"].says("access", "show")
+
+
+def without_tls(dir):
+    """Nobody can sign there, so a table's approvals do not stop a takeover."""
+    with Cluster(dir, tls=False, tail="[security]\ninsecure = true", start=False) as cluster:
+        assert_waits(cluster.start_all(env=REAL))
+        init(cluster, grant("human/ops.*", "operator") + grant("human/sec.*", "security-admin"))
+        cluster["a1"].client.create_journal("j")
+        cluster.kill("a1", "a2", "b1", "b2")
+        refusal = expect_refusal(lambda: cluster["c1"].client.admin("Takeover"))
+        assert refusal.reason != "APPROVAL_NEEDED", refusal
+
+
+STORIES = {story.__name__: story for story in (founded_once, without_a_table, without_tls)}
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("story", STORIES)
+def trial(dir, story):
+    STORIES[story](dir)
