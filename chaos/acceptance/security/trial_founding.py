@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import ALONE, Cluster, expect_refusal, grant, run_tercet, wait_for
+from kit import ALONE, Cluster, cases, expect_refusal, grant, run_tercet, wait_for
 
 REAL = {"TERCET_TRIAL": "0"}
 TABLE = grant("svc/trial", "clearing-operator", "operator", journals=["*"]) + grant("human/security", "security-admin") + ALONE
@@ -22,11 +22,14 @@ def init(cluster, table=TABLE, *flags, certs="a1", code=0):
     return done.stdout + done.stderr
 
 
+def warnings_of(node):
+    return "\n".join(status.warnings) if (status := node.status()) else ""
+
+
 def assert_waits(cluster):
     """All nodes have heard each other, which is when a trial would found itself."""
     for node in cluster:
-        only_waits = lambda node=node: (status := node.status()) and [w for w in status.warnings if "tercet init" in w and "its log is empty" not in "".join(status.warnings)]
-        wait_for(f"{node.name} waits", only_waits)
+        wait_for(f"{node.name} waits", lambda node=node: "tercet init" in (said := warnings_of(node)) and "its log is empty" not in said)
     assert not any(node.status().cluster_id or node.status().trial for node in cluster)
 
 
@@ -76,7 +79,7 @@ def without_a_table(dir):
         cluster.kill(*cluster)
         cluster.start_all(env=REAL)
         for node in cluster:
-            wait_for(f"{node.name} is closed", lambda node=node: (status := node.status()) and "no access table" in "".join(status.warnings))
+            wait_for(f"{node.name} is closed", lambda node=node: "no access table" in warnings_of(node))
         client = cluster["b1"].client
         expect_refusal(lambda: client.append("j", ["first"]), "PERMISSION_DENIED")
         expect_refusal(lambda: client.admin("SetAccess", toml=TABLE), "PERMISSION_DENIED")
@@ -100,6 +103,6 @@ STORIES = {story.__name__: story for story in (founded_once, without_a_table, wi
 
 
 @pytest.mark.patient
-@pytest.mark.parametrize("story", STORIES)
-def trial(dir, story):
-    STORIES[story](dir)
+@cases(*STORIES, long=["without_tls"], flag="--only")
+def trial(dir, only="founded_once"):
+    STORIES[only](dir)
