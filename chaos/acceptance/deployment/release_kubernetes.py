@@ -1,7 +1,8 @@
 """A real API server takes the commands of docs/kubernetes.md, and real nodes run on what a kubelet would make of the stored objects.
 
 No pod runs. Each node gets a machine with its container's arguments, user and mounts. The first start is before any name resolves, on an
-empty volume that everybody may write to. The second is after the volume was given to the fsGroup, with the secret in its default mode.
+empty volume that everybody may write to. The second is after the volume was given to the fsGroup, with the secret in its default mode. The Job
+founds the cluster in between. After that the volumes are emptied, and the nodes only wait. The real controllers judge the disruption budget.
 """
 
 import base64
@@ -13,6 +14,7 @@ import urllib.request
 
 import pytest
 from kit import ROOT, SIX_NODES, TERCET, wait_for
+from kit.installation import EDIT
 from kit.machines import PATH, Machine, blocks_of, isolate, sh
 
 API_SERVER = """
@@ -28,21 +30,28 @@ kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --a
     --token-auth-file tokens.csv --service-cluster-ip-range 10.96.0.0/24 --service-account-issuer trial \
     --service-account-key-file accounts.key --service-account-signing-key-file accounts.key > api-server.log 2>&1 &
 """
+CONTROLLERS = """
+kube-controller-manager --kubeconfig .kube/config --leader-elect=false --secure-port 0 \
+    --controllers statefulset,job,disruption,serviceaccount > controllers.log 2>&1 &
+"""
+READY = json.dumps({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}})
 
 
 class Pod:
-    """What a kubelet does for a StatefulSet, on a machine."""
+    """What a kubelet does for the template of a StatefulSet or a Job, on a machine."""
 
-    def __init__(self, dir, name, number, stored):
-        self.machine, self.stored, self.process = Machine(dir, name, number), stored, None
-        self.spec = stored["StatefulSet", f"tercet-{name}"]["spec"]["template"]["spec"]
+    def __init__(self, machine, owner, stored):
+        self.machine, self.stored, self.process = machine, stored, None
+        self.spec, self.labels = owner["spec"]["template"]["spec"], owner["spec"]["template"]["metadata"]["labels"]
         (self.container,) = self.spec["containers"]
-        self.log = self.machine.dir / f"{name}.log"
-        self.machine.sh(f"ln -s {dir}/bin/tercet /usr/local/bin/tercet")
-        # The Service must lead to this pod's ports.
-        service = stored["Service", f"tercet-{name}"]["spec"]
-        labels = stored["StatefulSet", f"tercet-{name}"]["spec"]["template"]["metadata"]["labels"]
-        assert service["selector"].items() <= labels.items() and labels["tercet/node"] == name and service["publishNotReadyAddresses"]
+        self.log = machine.dir / f"{machine.name}.log"
+        machine.sh(f"ln -s {machine.dir.parent}/bin/tercet /usr/local/bin/tercet")
+
+    def check_service(self):
+        """The Service must lead to this pod's ports."""
+        service = self.stored["Service", f"tercet-{self.machine.name}"]["spec"]
+        assert service["selector"].items() <= self.labels.items() and self.labels["tercet/node"] == self.machine.name
+        assert service["publishNotReadyAddresses"]
         assert {port["targetPort"] for port in service["ports"]} <= {port["containerPort"] for port in self.container["ports"]}
 
     def project(self, volume, path, secret_mode):
@@ -73,7 +82,7 @@ class Pod:
             else:
                 self.machine.sh(f"chgrp -R {security['fsGroup']} {path}; chmod -R ug+rwX {path}; find {path} -type d -exec chmod g+s {{}} +")
         user = ["setpriv", f"--reuid={security['runAsUser']}", f"--regid={security['runAsGroup']}", f"--groups={security['fsGroup']}"]
-        env = {"PATH": PATH} | {variable["name"]: variable["value"] for variable in self.container["env"]}
+        env = {"PATH": PATH} | {variable["name"]: variable["value"] for variable in self.container.get("env", [])}
         with self.log.open("ab") as log:
             self.process = subprocess.Popen([*self.machine.enter, *user, "tercet", *self.container["args"]], env=env, stderr=log)
 
@@ -87,6 +96,26 @@ class Pod:
             return direct.open(f"http://{self.machine.address}:{port}{probe['path']}", timeout=5).status
         except OSError as error:
             return getattr(error, "code", None)
+
+
+def check_budget(here):
+    """While one node has no pod at all, no other one may be evicted. The Job's pod does not count."""
+
+    def evict(name):
+        eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": f"tercet-{name}-0"}})
+        return here(f"echo '{eviction}' | kubectl create --raw '/api/v1/namespaces/tercet/pods/tercet-{name}-0/eviction?dryRun=All' -f - 2>&1 || true")
+
+    def healthy():
+        return json.loads(here("kubectl -n tercet get pdb tercet -o json"))["status"]["currentHealthy"]
+
+    here(CONTROLLERS)
+    wait_for("the controllers make seven pods", lambda: len(here("kubectl -n tercet get pods -o name").split()) == 7, patience=120, pause=1)
+    here(f"kubectl -n tercet get pods -o name | xargs kubectl -n tercet patch --subresource status -p '{READY}'")
+    wait_for("the budget counts six", lambda: healthy() == 6, pause=1)
+    assert '"Success"' in evict("b1")
+    here("kubectl -n tercet scale statefulset tercet-a1 --replicas 0")
+    wait_for("the budget counts five", lambda: healthy() == 5, pause=1)
+    assert "disruption budget" in evict("b1")
 
 
 @pytest.mark.long
@@ -105,15 +134,17 @@ def trial(dir):
     here(API_SERVER)
     wait_for("the API server is ready", lambda: here("kubectl get --raw /readyz || true") == "ok", patience=120, pause=1)
     (block,) = [block for block in blocks_of("Kubernetes", "kubernetes") if block.startswith("# In that copy\n")]
-    here(block)
+    here(f"{EDIT}\n{block}")
     # The namespace's level of pod security only warns of a StatefulSet.
     here("kubectl create namespace dry; kubectl label namespace dry pod-security.kubernetes.io/warn=restricted")
     here("kubectl -n dry apply --dry-run=server --validate=strict --warnings-as-errors -f .")
-    found = json.loads(here("kubectl -n tercet get statefulsets,services,secrets,configmaps -o json"))["items"]
+    assert "cannot use generate name with apply" in here("kubectl -n dry apply -f once 2>&1 || true"), "only `create` founds"
+    found = json.loads(here("kubectl -n tercet get jobs,statefulsets,services,secrets,configmaps -o json"))["items"]
     stored = {(item["kind"], item["metadata"]["name"]): item for item in found}
 
-    pods = [Pod(dir, name, number, stored) for name, number, _ in SIX_NODES]
+    pods = [Pod(Machine(dir, name, number), stored["StatefulSet", f"tercet-{name}"], stored) for name, number, _ in SIX_NODES]
     for pod in pods:
+        pod.check_service()
         resources = pod.container["resources"]
         assert resources["limits"]["memory"] == resources["requests"]["memory"], "a node sizes its filters by the limit"
         pod.machine.disk.chmod(0o777)
@@ -123,7 +154,10 @@ def trial(dir):
     ops = Machine(dir, "ops", 9)
     for machine in [ops, *(pod.machine for pod in pods)]:
         machine.resolve({f"tercet-{pod.machine.name}.tercet.svc": pod.machine.address for pod in pods})
-    here("tercet certs client --ca safe/ca --out certs/trial svc/trial")
+    here("tercet certs client --ca safe/ca --out certs/trial human/clearing.1")
+    (job,) = [Pod(ops, item, stored) for item in found if item["kind"] == "Job"]
+    job.start()
+    assert job.process.wait(timeout=120) == 0, job.log.read_text()
 
     def call(arguments):
         for pod in pods:
@@ -139,7 +173,17 @@ def trial(dir):
     assert "kept" in call("journal list")
     for pod in pods:
         assert (pod.machine.disk / "data" / pod.machine.name).stat().st_mode & 0o077 == 0, "the data is the node's alone again"
-    return "the manifests are accepted, and the nodes start twice"
+    assert "PERMISSION_DENIED" in ops.sh(f"tercet transfer --to b1 --endpoint tercet-a1.tercet.svc:7201 --certs {work}/certs/trial 2>&1 || true")
+
+    for pod in pods:
+        pod.process.kill()
+        pod.process.wait()
+        shutil.rmtree(pod.machine.disk / "data")
+    for pod in pods:
+        pod.start()
+    check_budget(here)
+    assert [wait_for("an answer to the probe", pod.probe) for pod in pods] == [503] * 6, "nodes on empty volumes wait"
+    return "the manifests found a cluster once, its nodes start twice, and the budget keeps five of them"
 
 
 def setup_module():

@@ -4,6 +4,7 @@ kind: PodDisruptionBudget
 metadata:
   name: tercet
 spec:
-  maxUnavailable: 1
+  # One less than the number of voters. maxUnavailable would not miss a node whose StatefulSet has no pod.
+  minAvailable: 5
   selector:
     matchLabels: { app.kubernetes.io/name: tercet }
