@@ -13,7 +13,7 @@ import pytest
 from kit import ROOT, wait_for
 from kit.installation import EDIT, boot, check_timers, package
 from kit.machines import Server, blocks_of, introduce, isolate
-from kit.playbooks import PAUSE_GEO, PEOPLE, changed, kill_after, pids, play, play_twice, query, tercet, voters
+from kit.playbooks import BEGIN, PAUSE_GEO, PEOPLE, changed, kill_after, pids, play, play_twice, query, tercet, voters
 
 TAKE_OVER = """
 . ./env; export TERCET_ENDPOINT=c1:7201
@@ -33,7 +33,8 @@ RESTORE = """
 tercet restore plan --from /var/lib/tercet-backup --key-file old/safe/safe.key --topology topology.toml --out plan.json
 for node in {}; do
     tar -c -C /var/lib tercet-backup -C /root plan.json -C /etc/tercet/backup backup.key | ssh $node tar -x
-    ssh $node tercet restore run plan.json --from tercet-backup --node $node --data-dir /var/lib/tercet/$node --key-file backup.key
+    ssh $node tercet restore run plan.json --from tercet-backup --node $node --data-dir /var/lib/tercet/$node --key-file backup.key \
+        --node-key-file /etc/tercet/$node.key
 done
 """
 RULES = 'import urllib.request as r; print(r.urlopen("http://localhost:9090/api/v1/rules").read())'
@@ -50,15 +51,16 @@ def check_health(ops):
 
 
 def check_keys(machines, said):
-    """Every private key is on one machine only, and in no output. Returns the keys."""
+    """Every private key is on one machine only, and in no output. Only the safe has copies, of the nodes' data keys. Returns the keys."""
     found = {}
     for machine in machines:
-        for file in machine.sh("find /etc/tercet /etc/prometheus /root -name key.pem -o -name '*.key'").split():
+        for file in machine.sh("find /etc/tercet /etc/prometheus /root -name key.pem -o -name '*.key' ! -path '/root/safe/nodes/*'").split():
             found[max(machine.sh(f"cat {file}").splitlines(), key=len)] = machine.name
-    assert len(found) >= 13, found.values()
+    assert len(found) >= 19, found.values()
     for machine in machines:
         foreign = "\n".join(key for key, owner in found.items() if owner != machine.name)
-        assert not machine.sh(f"grep -rlF '{foreign}' /etc /root /tmp /run/log /var/cache/tercet || true"), machine.name
+        copies = {f"/root/safe/nodes/{other.name}.key" for other in machines[1:] if machine is machines[0]}
+        assert set(machine.sh(f"grep -rlF '{foreign}' /etc /root /tmp /run/log /var/cache/tercet || true").split()) == copies, machine.name
     assert not [key for key in found if key in said]
     return set(found)
 
@@ -77,13 +79,14 @@ def install(ops, nodes):
     ops.sh(acceptance)
     assert "error" in ops.sh("tercet status --endpoint a1:7201 --timeout 2 --json 2>&1 || true"), "no answer without a certificate"
     assert "PERMISSION_DENIED" in tercet(ops, "journal create mine --currency CNY --business-date 2026-01-05 2>&1 || true")
+    assert all((node.disk / name / "KEY").exists() for name, node in nodes.items()), "new nodes are encrypted"
     check_timers(ops)
     check_targets(ops, nodes)
     assert "TercetNoQuorum" in ops.sh(f"python3 -c '{RULES}'")
 
     running = pids(nodes)
     ops.sh("mv safe locked")
-    assert not changed(play(ops, "deploy.yml")) and pids(nodes) == running
+    assert not changed(play(ops, f"deploy.yml {BEGIN}")) and pids(nodes) == running
     assert not (ops.home / "safe").exists(), "no second authority or key is made"
     play(ops, "renew.yml -e tercet_renew_days=90", refusal="safe/ca")
     ops.sh("mv locked safe")
@@ -168,7 +171,7 @@ def replace(dir, ops, nodes, call):
     nodes["b2"] = Server(dir / "new", "b2", 4)
     introduce(ops, [ops, *nodes.values()])
     play(ops, approve_replacement(ops, "b2"))
-    assert voters(ops) == set(nodes)
+    assert voters(ops) == set(nodes) and all((nodes[name].disk / name / "KEY").exists() for name in ("a2", "b2"))
 
 
 def exchange_zone(dir, ops, nodes):

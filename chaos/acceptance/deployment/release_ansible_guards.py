@@ -1,6 +1,6 @@
 """The playbooks and units take nothing that is missing for a first installation, and report success only for services that work.
 
-Disks are missing after a reboot, settings are mistyped, --limit hides the nodes, and the machine ops is lost.
+Disks are missing after a reboot, settings are mistyped, --limit hides the nodes, the machine ops is lost, and at last all nodes' disks are empty.
 """
 
 import json
@@ -9,23 +9,33 @@ import pytest
 from kit import wait_for
 from kit.installation import package
 from kit.machines import Server, blocks_of, introduce, isolate
-from kit.playbooks import PAUSE_GEO, STORE, changed, equip, pids, play, query, set_up, tercet, wait_until_safe
+from kit.playbooks import BEGIN, PAUSE_GEO, STORE, changed, equip, pids, play, query, set_up, tercet, wait_until_safe
 
 ON_OPS = "deploy.yml --limit ops"
 BRIEFLY = "-e tercet_service_seconds=25"
 
 
-def install(ops):
-    play(ops, "prepare.yml --limit ops -e tercet_begin_ca=true", refusal="/root/safe is in /etc/fstab")
+def install(ops, nodes):
+    # Refused before anything connects to the store.
+    bucket = {"tercet_backup_url": "s3://bank/ledger", "tercet_backup_environment": {"AWS_ACCESS_KEY_ID": "one"}}
+    for pruning in ({}, {"AWS_REGION": "north"}, {"AWS_ACCESS_KEY_ID": "one"}):
+        play(ops, f"prepare.yml --limit ops -e '{json.dumps(bucket | {'tercet_prune_environment': pruning})}'", refusal="Pruning deletes")
+    bucket["tercet_prune_environment"] = {"AWS_ACCESS_KEY_ID": "two"}
+    play(ops, f"prepare.yml --limit ops -e tercet_begin_ca=true -e '{json.dumps(bucket)}'", refusal="/root/safe is in /etc/fstab")
     assert not ops.sh("ls safe")
     ops.sh("mount safe")
-    play(ops, "deploy.yml --limit tercet_nodes")
+    play(ops, "deploy.yml --limit tercet_nodes", refusal=f"If this is a new cluster, add {BEGIN}")
+    assert not any(pids(nodes).values())
+    ops.sh("echo '[[grants]]' > wrong.toml")
+    play(ops, f"deploy.yml --limit tercet_nodes {BEGIN} -e tercet_access_file=/root/wrong.toml", refusal="access.toml")
+    play(ops, f"deploy.yml --limit tercet_nodes {BEGIN}")
     play(ops, "prepare.yml --limit ops")
     ops.sh("cp topology.toml hosts.yml access.toml safe; umount safe")
     play(ops, ON_OPS, refusal="safe.key is missing")
     assert not ops.sh(f"find safe {STORE} -type f")
     ops.sh("mount safe")
-    play(ops, ON_OPS)
+    play(ops, f"{ON_OPS} -e '{json.dumps({'tercet_prune_environment': {'AWS_ACCESS_KEY_ID': 'two'}})}'")
+    assert ops.sh("grep -l AWS_ACCESS_KEY_ID=two /etc/tercet/*.env | xargs stat -c '%n %a'") == "/etc/tercet/backup-prune.env 600\n"
     for playbook in ("rejoin.yml", "replace.yml"):
         play(ops, f"{playbook} -e node=a1 --limit ops", refusal="Name one node")
 
@@ -92,6 +102,26 @@ def lose_ops(dir, lost, nodes, deb):
     assert not changed(play(ops, ON_OPS)) and pids(nodes) == running
     (backup,) = json.loads(ops.sh(f"tercet backup list --from {STORE} --key-file safe/safe.key --json"))["clusters"]
     assert backup["opened"] and points < set((dir / "backup").glob("*/points/*/*"))
+    return ops
+
+
+def empty_the_disks(ops, nodes):
+    """Whether the nodes are stopped or have started on the empty disks, not even the first run's command founds another cluster."""
+    for name, node in nodes.items():
+        node.sh(f"systemctl stop tercet@{name}; cd /var/lib/tercet; mv {name} away")
+    play(ops, f"deploy.yml {BEGIN}", refusal="has been founded before")
+    assert not any(pids(nodes).values())
+    for node in nodes.values():
+        node.reboot()
+    wait_for("all nodes wait", lambda: tercet(ops, "status --json || true").count('"status"') == 6, pause=1)
+    play(ops, f"deploy.yml {BEGIN}", refusal="has been founded before")
+    assert "clusterId" not in tercet(ops, "status --json || true")
+
+    for name, node in nodes.items():
+        node.sh(f"systemctl stop tercet@{name}; cd /var/lib/tercet; rm -r {name}; mv away {name}")
+    # A machine that has lost its key gets it from the safe.
+    nodes["a1"].sh("rm /etc/tercet/a1.key")
+    play(ops, "deploy.yml")
 
 
 @pytest.mark.long
@@ -101,11 +131,11 @@ def lose_ops(dir, lost, nodes, deb):
 def trial(dir):
     deb = package(dir)
     ops, nodes = set_up(dir, deb)
-    install(ops)
+    install(ops, nodes)
     mistype_settings(ops, nodes)
     break_services(ops)
     reboot_without_the_backup(dir, ops)
-    lose_ops(dir, ops, nodes, deb)
+    empty_the_disks(lose_ops(dir, ops, nodes, deb), nodes)
     return "wrong settings are rolled back, missing disks begin nothing, and ops is replaced"
 
 

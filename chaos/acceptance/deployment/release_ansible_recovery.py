@@ -13,16 +13,19 @@ import pytest
 from kit import is_setup, wait_for
 from kit.installation import declare_accounts, package, payment_line
 from kit.machines import blocks_of, isolate
-from kit.playbooks import PEOPLE, changed, pids, play, set_up, tercet, voters, wait_until_safe
+from kit.playbooks import BEGIN, PEOPLE, changed, pids, play, set_up, tercet, voters, wait_until_safe
 
 COMMANDS_MAX = 15
 CITY = ("a1", "a2", "b1", "b2")
 STATUS = "tercet recovery status"
+# a1 and c2 get their keys from the playbook.
 KEYS = """
-zone_a:
-  vars: {tercet_options: --key-file /etc/city.key}
-zone_b:
-  vars: {tercet_options: --key-command "cat /etc/city.key"}
+own_options:
+  hosts:
+    a2: {tercet_options: --key-file /etc/city.key}
+    b1: {tercet_options: --key-command "cat /etc/city.key"}
+    b2: {tercet_options: --key-command "cat /etc/city.key"}
+    c1: {tercet_options: --unencrypted}
 """
 JOURNAL = """
 for who in human/clearing.1 svc/gateway-1; do tercet certs client --ca safe/ca --out certs/${who#*/} $who; done
@@ -60,7 +63,9 @@ def install(ops, nodes):
     for name in CITY:
         nodes[name].sh("head -c 32 /dev/urandom | base64 > /etc/city.key")
     ops.sh(f"mount safe; echo '{KEYS}' >> hosts.yml")
-    play(ops, "deploy.yml")
+    play(ops, f"deploy.yml {BEGIN}")
+    assert ops.sh("ls safe/nodes").split() == ["a1.key", "c2.key"]
+    assert [name for name, node in nodes.items() if not (node.disk / name / "KEY").exists()] == ["c1"]
     ops.sh(blocks_of("Install a cluster")[1] + PEOPLE + JOURNAL + declare_accounts("interbank") + "umount safe")
 
 

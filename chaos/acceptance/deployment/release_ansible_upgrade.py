@@ -67,7 +67,7 @@ def runs(machine, unit):
 def trial(dir):
     deb = package(dir)
     ops, nodes = boot(dir)
-    install_by_hand(ops, nodes, os.environ["TERCET_RELEASED_DEB"])
+    install_by_hand(ops, nodes, os.environ["TERCET_RELEASED_DEB"], founding=ENV + "tercet journal list --timeout 120")
     old = ops.sh("cp /usr/bin/tercet released; mkdir old; mv tercet_*.deb old; tercet --version")
     shutil.copy(deb, ops.home)
     new = ops.sh("dpkg -i tercet_*.deb > /dev/null; cp -n /usr/share/tercet/ansible/example/* .; tercet --version")
@@ -83,6 +83,11 @@ def trial(dir):
     with stating_level(nodes["c1"], "c1", 4):
         said = play(ops, call, refusal="c1 is at level 4")
     assert "0.5.0" in said and "--migrate" in said, said
+    nodes["b2"].sh("cp /etc/tercet/b2.env .; sed -i 's/--bind/--restrict-metrics &/' /etc/tercet/b2.env")
+    play(ops, call, refusal="Remove --restrict-metrics")
+    nodes["b2"].sh("cp b2.env /etc/tercet")
+    play(ops, call, refusal="has no access table")
+    ops.sh(ENV + "./released access apply access.toml --certs certs/sec.1")
 
     with load(ops):
         nodes["c2"].sh("systemctl stop tercet@c2")
@@ -102,6 +107,7 @@ def trial(dir):
         ops.sh(ENV + blocks_of("Replace the nodes", "upgrades")[1])
         play(ops, "deploy.yml", refusal="tercet_adopt")
         play(ops, "deploy.yml -e tercet_adopt=true")
+    assert not any(list(node.disk.glob("*/KEY")) for node in nodes.values()), "nodes that have data get no key"
     ops.sh("systemctl start tercet-backup-verify")
     ops.sh("tercet restore drill --from /var/lib/tercet-backup --key-file safe/safe.key --scratch /var/lib/tercet/scratch")
     return "an upgrade that was killed twice, a way back, and the playbooks' adoption of the cluster"

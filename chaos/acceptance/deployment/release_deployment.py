@@ -7,7 +7,7 @@ Afterwards the package is installed again and removed, a node is killed, and a r
 import pytest
 from kit import wait_for
 from kit.installation import ENV, boot, check_timers, declare_accounts, install_by_hand, package, payment_line
-from kit.machines import isolate
+from kit.machines import blocks_of, isolate
 
 RESTORE = """
 tercet backup run --once --to /var/lib/tercet-backup --key-file backup/backup.key --certs backup
@@ -42,6 +42,8 @@ def trial(dir):
     deb = package(dir)
     ops, nodes = boot(dir)
     install_by_hand(ops, nodes, deb)
+    ops.sh(blocks_of("Install by hand")[1])
+    assert "PERMISSION_DENIED" in ops.sh(ENV + "tercet journal create mine --currency CNY --business-date 2026-01-05 2>&1 || true")
     ops.sh(ENV + "tercet journal create interbank --currency CNY --business-date 2026-01-05 --certs certs/clearing.1")
     ops.sh(ENV + declare_accounts("interbank"))
     ops.sh(ENV + f"echo '{payment_line('first')}' | tercet append --journal interbank --file - --certs certs/gateway-1")

@@ -23,7 +23,6 @@ tercet certs client --ca safe/ca --valid 90d --out backup svc/backup
 for node in a1 a2 b1 b2 c1 c2; do scp -r topology.toml "certs/$node" "$node:"; done
 """
 FIRST_BACKUP = """
-tercet access apply access.toml --certs certs/sec.1 --timeout 120
 tercet keys new backup/backup.key
 tercet keys new safe/safe.key
 tercet backup run --once --to /var/lib/tercet-backup --key-file backup/backup.key --key-file safe/safe.key --certs backup
@@ -42,8 +41,9 @@ def boot(dir):
     return ops, nodes
 
 
-def install_by_hand(ops, nodes, deb):
-    on_each_node, on_ops = blocks_of("Install by hand")
+def install_by_hand(ops, nodes, deb, founding=None):
+    """`founding` takes the place of the page's `tercet init`."""
+    on_each_node, init, on_ops = blocks_of("Install by hand")
     for machine in (ops, *nodes.values()):
         shutil.copy(deb, machine.home)
         machine.sh("dpkg -i tercet_*.deb")
@@ -52,6 +52,7 @@ def install_by_hand(ops, nodes, deb):
     ops.sh(EDIT + CERTIFICATES)
     for node in nodes.values():
         node.sh(on_each_node)
+    ops.sh(founding or init)
     ops.sh(ENV + FIRST_BACKUP + on_ops)
 
 

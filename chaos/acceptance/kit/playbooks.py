@@ -9,6 +9,7 @@ from kit import wait_for
 from kit.installation import EDIT, boot
 
 PLAYBOOKS = "/usr/share/tercet/ansible"
+BEGIN = "-e tercet_begin_cluster=true"
 PAUSE_GEO = "-e tercet_pause_geo=true"
 PEOPLE = "for who in ops.2 ops.3 audit.1; do tercet certs client --ca safe/ca --out certs/$who human/$who; done"
 STORE = "/var/lib/tercet-backup"

@@ -1,5 +1,6 @@
 ---
 # Installs a cluster with its backup and monitoring, or brings a changed topology and changed settings to one that runs.
+# Only a run with -e tercet_begin_cluster=true founds a cluster.
 - name: Prepare the machines
   ansible.builtin.import_playbook: prepare.yml
 
@@ -9,15 +10,20 @@
   become: true
   any_errors_fatal: true
   tasks:
+    - name: Decide whether a cluster is founded
+      ansible.builtin.import_role:
+        name: tercet
+        tasks_from: founding
+
     - name: Start the node
       ansible.builtin.import_role:
         name: tercet
         tasks_from: start
 
-    - name: Finish the cluster
+    - name: Record that the cluster exists
       ansible.builtin.import_role:
         name: tercet
-        tasks_from: found
+        tasks_from: founded
 
 - name: Restart the nodes one by one
   hosts: tercet_nodes

@@ -12,7 +12,7 @@
   become: true
   any_errors_fatal: true
   vars:
-    tercet_may_found: true
+    tercet_may_be_new: true
   tasks:
     - name: Prepare the machine
       ansible.builtin.import_role:

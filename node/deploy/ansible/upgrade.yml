@@ -6,7 +6,7 @@
   vars:
     tercet_require_gather_login: false
 
-- name: Check the level
+- name: Check that the cluster can run this version
   hosts: tercet_nodes
   gather_facts: false
   any_errors_fatal: true
@@ -15,6 +15,11 @@
       ansible.builtin.import_role:
         name: tercet
         tasks_from: level
+
+    - name: Check the access table and the flags
+      ansible.builtin.import_role:
+        name: tercet
+        tasks_from: access
 
 - name: Find the package
   hosts: tercet_nodes:tercet_backup:tercet_monitoring

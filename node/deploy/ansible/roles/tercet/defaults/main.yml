@@ -7,7 +7,9 @@ tercet_dir: "{{ tercet_topology_file | dirname }}"
 tercet_program: tercet
 # The deb, rpm or tarball. By default, it is the only one in that directory.
 tercet_package: ""
-# The first access table.
+# Founds a new cluster. Give it with -e, for the first run of deploy.yml.
+tercet_begin_cluster: false
+# The access table that it is founded with.
 tercet_access_file: "{{ tercet_dir }}/access.toml"
 
 # The certificate authorities. They are needed only when a certificate is due.
@@ -23,7 +25,9 @@ tercet_operator_certs: "{{ tercet_dir }}/certs/operator"
 # With these, upgrade.yml lists what must be decided before the raise. They need the role monitor or operator, and must read every journal.
 tercet_reader_certs: "{{ tercet_operator_certs }}"
 
-# More flags of `tercet serve`, such as --key-file, and more variables, such as those of an S3 store.
+# Where the safe keeps the keys that encrypt the nodes. A new node gets one unless its options have --key-file, --key-command or --unencrypted.
+tercet_node_keys: "{{ tercet_ca | dirname }}/nodes"
+# More flags of `tercet serve`, such as --offload, and more variables, such as those of an S3 store.
 tercet_options: ""
 tercet_environment: {}
 # The address that a node listens on.
@@ -46,6 +50,8 @@ tercet_begin_backup: false
 # Flags for `backup run`, `prune` and `verify` alike, such as --instance-credentials, and their variables, such as AWS_ACCESS_KEY_ID.
 tercet_backup_options: ""
 tercet_backup_environment: {}
+# The variables that only `prune` gets instead: credentials that may delete. A new backup in S3 needs them.
+tercet_prune_environment: {}
 # Where the backup's machine writes the second key of a new backup. Mount a removable disk there.
 tercet_safe_key: "{{ tercet_dir if ansible_connection == 'local' else '/root' }}/safe/safe.key"
 

@@ -135,6 +135,7 @@ def describe(ask: Ask, deadline: float) -> dict[str, Any]:
         "known": known,
         "removed": [node["name"] for node in status.get("nodes", []) if node.get("member_role") == "former"],
         "present": [own["node"] for own in present],
+        "waiting": [own["node"] for own in newest_epoch(status) if not own.get("clusterId")],
         "members": [name for name in known if led and is_member(status, led, name)],
     }
 

@@ -30,6 +30,14 @@
   register: tercet_backup_deployed
   changed_when: "'changed' in tercet_backup_deployed.stdout_lines"
 
+- name: Give pruning its own credentials
+  ansible.builtin.template:
+    src: backup-prune.env.j2
+    dest: /etc/tercet/backup-prune.env
+    mode: "0600"
+  diff: false
+  when: tercet_prune_environment | length > 0
+
 - name: Enable the backup, and schedule prune and verify
   ansible.builtin.systemd:
     name: "{{ item }}"

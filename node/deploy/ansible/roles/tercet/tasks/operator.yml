@@ -8,7 +8,7 @@
     # Never for a cluster that has certificates: its authorities are only locked away. Machines that --limit leaves out may have some.
     - name: Begin a new cluster
       when:
-        - tercet_may_found | default(false)
+        - tercet_may_be_new | default(false)
         - not tercet_has_ca
         - (tercet_operator_certs ~ '/cert.pem') is not exists
         - tercet_found_anywhere | selectattr('has_certificate') | length == 0

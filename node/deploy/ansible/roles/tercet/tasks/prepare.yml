@@ -6,6 +6,17 @@
       {{ tercet_found.by_hand | join(' and ') }} would be replaced. Put its flags and variables into hosts.yml, and add -e tercet_adopt=true.
     quiet: true
 
+- name: Check that pruning has credentials of its own
+  vars:
+    ids: "{{ tercet_backup_environment | dict2items | selectattr('key', 'search', 'AWS_ACCESS_KEY_ID$') }}"
+  ansible.builtin.assert:
+    that: tercet_prune_environment | length > 0 and ids | intersect(tercet_backup_environment | combine(tercet_prune_environment) | dict2items) == []
+    fail_msg: >-
+      Pruning deletes objects, and the running backup must not be able to. Put credentials that may delete into tercet_prune_environment,
+      and others that may not into tercet_backup_environment.
+    quiet: true
+  when: "'tercet_backup' in group_names and not tercet_backup_dir and not tercet_found.runs_backup"
+
 - name: Find the package
   ansible.builtin.import_tasks: find_package.yml
 
@@ -26,13 +37,13 @@
 
 - name: Ask the nodes that --limit leaves out
   ansible.builtin.import_tasks: look.yml
-  when: tercet_may_found | default(false) and not tercet_sees_all_nodes
+  when: tercet_may_be_new | default(false) and not tercet_sees_all_nodes
 
 - name: Note whether the cluster exists
   vars:
     answers: "{{ tercet_described.stdout is defined and tercet_cluster.present | length > 0 }}"
   ansible.builtin.set_fact:
-    tercet_joins: "{{ answers or tercet_found_anywhere | selectattr('joins') | length > 0 or not tercet_may_found | default(false) }}"
+    tercet_exists: "{{ answers or tercet_found_anywhere | selectattr('founded') | length > 0 or not tercet_may_be_new | default(false) }}"
     tercet_adds_node: "{{ answers and ansible_play_hosts_all | intersect(groups.tercet_nodes) | difference(tercet_cluster.known) | length > 0 }}"
   run_once: true # noqa: run-once[task]
 
@@ -43,7 +54,7 @@
   register: tercet_applied
   changed_when: tercet_applied.rc == 0 and (tercet_applied.stdout | from_json).changed | length > 0
   when:
-    - tercet_joins or tercet_found_anywhere | selectattr('by_hand') | length > 0
+    - tercet_exists or tercet_found_anywhere | selectattr('by_hand') | length > 0
     - tercet_adds_node or tercet_found_anywhere | map(attribute='topology') | select
       | difference([lookup('ansible.builtin.file', tercet_topology_file, rstrip=false) | hash('sha256')]) | length > 0
   run_once: true # noqa: run-once[task]
@@ -73,6 +84,13 @@
         src: "{{ tercet_topology_file }}"
         dest: "{{ tercet_staged }}/topology.toml"
         mode: "0644"
+
+    - name: Record that the cluster exists
+      ansible.builtin.import_tasks: founded.yml
+      when: tercet_exists
+
+    - name: Give the node its key
+      ansible.builtin.import_tasks: data_key.yml
 
     - name: Write the node's settings
       ansible.builtin.import_tasks: settings.yml

@@ -1,9 +1,9 @@
 ---
 # `tercet rejoin` runs on the node's machine, as an operator. So a key for an hour is made there, in memory, and removed afterwards.
-- name: Check that the node would not form another cluster on an empty directory
+- name: Check that the machine is set up
   ansible.builtin.assert:
-    that: tercet_found.joins
-    fail_msg: Add --join to TERCET_OPTIONS in {{ tercet_env_file }}. On a new machine, run prepare.yml with --limit {{ inventory_hostname }}.
+    that: tercet_found.has_certificate
+    fail_msg: On a new machine, first run prepare.yml with --limit {{ inventory_hostname }}.
     quiet: true
 
 - name: See whether the node has rejoined

@@ -30,7 +30,7 @@
   register: tercet_tried
   changed_when: true
   failed_when: false
-  when: tercet_state == 'stopped' and not tercet_upgrades | default(false)
+  when: (tercet_state == 'stopped' or tercet_waits | default(false)) and not tercet_upgrades | default(false)
 
 - name: Start the node
   ansible.builtin.systemd:
@@ -39,13 +39,17 @@
     enabled: true
   when: tercet_tried.rc | default(0) == 0
 
+- name: Found the cluster
+  ansible.builtin.import_tasks: init.yml
+  when: tercet_founds | default(false)
+
 - name: Wait for the node
   ansible.builtin.import_tasks: prove.yml
 
 - name: Note whether the node needs a restart
   ansible.builtin.set_fact:
     tercet_restarts: >-
-      {{ tercet_state == 'stale' or
+      {{ (tercet_state == 'stale' and tercet_tried is skipped) or
          (tercet_upgrades | default(false) and tercet_state == 'current' and tercet_found.package != tercet_package_file.stat.checksum) }}
 
 # So that a run which cannot finish does not begin.

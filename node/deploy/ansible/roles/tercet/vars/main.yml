@@ -1,6 +1,8 @@
 ---
 tercet_unit: tercet@{{ inventory_hostname }}
 tercet_env_file: /etc/tercet/{{ inventory_hostname }}.env
+tercet_data_key: /etc/tercet/{{ inventory_hostname }}.key
+tercet_founded_note: "This cluster has been founded. While this file exists, Tercet's playbooks found no other in its place.\n"
 tercet_staged: /var/cache/tercet/staged
 tercet_has_ca: "{{ (tercet_ca ~ '/node-ca.pem') is exists }}"
 tercet_sees_all_nodes: "{{ groups.tercet_nodes | difference(ansible_play_hosts_all) | length == 0 }}"
