@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import ALONE, Cluster, cases, expect_refusal, grant, run_tercet, wait_for
+from kit import ALONE, Cluster, cases, expect_refusal, grant, only_story, run_tercet, wait_for
 
 REAL = {"TERCET_TRIAL": "0"}
 TABLE = grant("svc/trial", "clearing-operator", "operator", journals=["*"]) + grant("human/security", "security-admin") + ALONE
@@ -104,5 +104,5 @@ STORIES = {story.__name__: story for story in (founded_once, without_a_table, wi
 
 @pytest.mark.patient
 @cases(*STORIES, long=["without_tls"], flag="--only")
-def trial(dir, only="founded_once"):
-    STORIES[only](dir)
+def trial(dir):
+    only_story(STORIES)(dir)
