@@ -4,7 +4,7 @@
 
 mixed     Three encrypted nodes and two plain ones: refusals, rewrapping, rot and tampering, repair, and replacing nodes both ways.
 city      The encrypted city is lost: salvage, rejoin, and a takeover that gives up the end of an encrypted log.
-keyless   An encrypted node that is replaced or rejoined without its key raises an alarm, until it has a key or `--unencrypted`.
+keyless   A node of an encrypted cluster that is replaced or rejoined refuses, until it has a key or `--unencrypted`.
 late      A new encrypted cluster forms, and a node that could not take part in that joins it.
 """
 
@@ -133,17 +133,18 @@ class Bank(Cluster):
             assert not planted(self[name].dir), f"{name} shows something in {planted(self[name].dir)}"
 
 
-def expect_alarms(cluster: Bank, *names: str) -> None:
-    """Waits until exactly these nodes report that they are no longer encrypted."""
-
-    def alarmed() -> set[str]:
-        return {warning["node"] for warning in health(cluster)["warnings"] if warning["kind"] == "encryption_lost"}
-
-    wait_for(f"health warns of {names}", lambda: alarmed() == set(names))
-    status = cluster.leader().says("status")
+def expect_no_alarm(cluster: Bank) -> None:
+    assert "encryption_lost" not in {warning["kind"] for warning in health(cluster)["warnings"]}
     for node in cluster.running():
-        assert gauge(node, "tercet_log", "encryption_lost") == (f"{node.name}: it is NOT ENCRYPTED" in status) == (node.name in names), status
-    wait_for_each([cluster[name] for name in names], "logs the alarm", lambda node: "NOT ENCRYPTED" in node.said())
+        assert not gauge(node, "tercet_log", "encryption_lost") and "NOT ENCRYPTED" not in node.said(), node.name
+
+
+def refuses_to_copy(node: Node) -> None:
+    """Twice, as under a supervisor. The directory stays empty, so the next start may encrypt it."""
+    for _ in range(2):
+        said = len(node.said())
+        assert node.start().wait_exit() == LOCKED and "--unencrypted" in node.said()[said:], node.said()[said:]
+        assert not list(node.dir.iterdir()), list(node.dir.iterdir())
 
 
 def wrong_keys(cluster: Bank) -> None:
@@ -237,7 +238,7 @@ def replace(cluster: Bank, name: str, flags: list[Any], reuses: bool) -> None:
     cluster.flags.pop(name, None)
     cluster.flags |= {name: flags} if flags else {}
     said = len(node.said())
-    cluster.launch(node, more=("--join", "--reuse", former) if reuses else ("--join",))
+    cluster.launch(node, more=("--reuse", former) if reuses else () if flags else ("--unencrypted",))
     cluster.do("member", "add", name, "--wait")
     cluster.do("member", "promote", name)
     assert "copy_installed" in node.said()[said:] and "is not reused" not in node.said(), node.said()[said:]
@@ -285,7 +286,7 @@ def mixed(dir: Path, entries: int) -> None:
         cluster.launch(*cluster)
         cluster.append("recent", 60)
         cluster.agree()
-        expect_alarms(cluster, "a2")
+        expect_no_alarm(cluster)
         stop(*cluster)
         cluster.hides()
         for node in cluster:
@@ -357,33 +358,41 @@ def keyless(dir: Path, entries: int) -> None:
         cluster.whole()
         books_everywhere(cluster, entries)
         wait_for("four nodes are recorded", lambda: remote_log().count("is encrypted") == 4)
-        expect_alarms(cluster)
 
-        replaced.kill()
-        shutil.rmtree(replaced.dir)
-        cluster.do("member", "replace", "b1")
+        def replace_disk(node: Node) -> None:
+            node.kill()
+            shutil.rmtree(node.dir)
+            cluster.do("member", "replace", node.name)
+
+        # b2 has never had a key, and all others have one.
+        replace_disk(cluster["b2"])
+        refuses_to_copy(cluster["b2"])
+        cluster.launch(cluster["b2"], more=("--unencrypted",))
+        cluster.do("member", "promote", "b2")
+
+        replace_disk(replaced)
         assert replaced.start("--unencrypted", "--key-file", str(cluster.key)).wait_exit() == 2
+        refuses_to_copy(replaced)
         del cluster.flags["b1"]
-        cluster.launch(replaced, more=("--join",))
-        expect_alarms(cluster, "b1")
+        cluster.launch(replaced, more=("--unencrypted",))
+        wait_for("the choice is recorded", lambda: "unencrypted on purpose" in remote_log())
         cluster.do("member", "promote", "b1")
         stop(*cluster)
         cluster.launch(*cluster)
-        expect_alarms(cluster, "b1")
-        stop(replaced)
-        cluster.launch(replaced, more=("--unencrypted",))
-        wait_for("the choice is recorded", lambda: "unencrypted on purpose" in remote_log())
+        cluster.agree()
+        expect_no_alarm(cluster)
 
-        # a1 loses its key, a2 keeps it, b1 is plain on purpose, and b2 never had one.
+        # a1 is started without its key at first. b1 and b2 are plain on purpose.
         cluster.kill(*CITY)
         take_over(remote)
-        del cluster.flags["a1"]
         for name in CITY:
             run_tercet("rejoin", "--data-dir", cluster[name].dir, "--endpoint", remote.endpoint)
-            cluster.launch(cluster[name], more=("--join",))
+            if name == "a1":
+                refuses_to_copy(cluster[name])
+            cluster.launch(cluster[name], more=() if name in cluster.flags else ("--unencrypted",))
         cluster.agree()
-        expect_alarms(cluster, "a1")
-        assert "NOT ENCRYPTED" not in cluster["b2"].said()
+        cluster.hides()
+        expect_no_alarm(cluster)
 
 
 def takes_part(node: Node) -> None:

@@ -3,8 +3,8 @@
 //! `contact` reports members that are lost and regained; `topology` follows the cluster's topology and changes it; `alone` checks
 //! that this process is the only one of its data directory, and that the directory has lost nothing; `level` raises the cluster's
 //! level; `drills` imposes the faults of drills; `policy` changes what class `geo` does without the remote site; `operation` is about planned operations;
-//! `restored` says whom a restored node waits for; `disk_probe` tests an idle disk; `encryption_alarm` notices a node that is no longer
-//! encrypted. Takeovers are in [`crate::succession`].
+//! `restored` says whom a restored node waits for; `disk_probe` tests an idle disk; `encryption_alarm` keeps an encrypted node
+//! from turning plain. Takeovers are in [`crate::succession`].
 //!
 //! Invariants: a node with an empty log answers no peer before enough other nodes have confirmed that its id does not belong to
 //! another data directory (`admission`; a wiped voter would have lost its votes and acknowledgements); only one membership can ever
@@ -249,7 +249,9 @@ async fn admit(node: &Node, own: u64, voters: &[u64], restored_end: Option<u64>)
         }
         let said = answers.iter().map(|(id, answer)| (*id, Said::from(answer).after_restore(restored_end)));
         match may_take_part(own, node.identity.incarnation(), &first, &said.collect(), &mut goal) {
-            Admission::Granted => return true,
+            Admission::Granted => {
+                return restored_end.is_some() || encryption_alarm::may_copy(node, &answers);
+            }
             Admission::NotYet => {}
             Admission::Wiped { registered } if restored_end.is_some() => {
                 let (dir, name) = (node.identity.dir().display(), &node.name);
@@ -323,6 +325,9 @@ async fn keep_registry(node: Arc<Node>, form_level: u16) {
         let seen = all_processes(&node).await;
         for node_id in missing {
             if let Some(seen) = seen.get(&node_id).filter(|seen| seen.incarnation != 0) {
+                if encryption_alarm::may_refuse(&node, node_id, alone::registered(*seen)).await {
+                    continue;
+                }
                 // The start is registered later, when the process is known to take part.
                 let registered = Registered { start: 0, nonce: 0, ..*seen };
                 propose(&node, Command::RegisterNode { node_id, registered }).await;

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Deref;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tercet_proto::v1;
@@ -69,6 +70,8 @@ pub struct Node {
     pub(crate) founding: Founding,
     /// Whether its operator has confirmed that the data directory is not encrypted.
     pub(crate) unencrypted: bool,
+    /// Whether it stops because its new directory must be encrypted.
+    pub(crate) lacks_key: AtomicBool,
     /// What its peers have last reported of its encryption.
     pub(crate) reported_encryption: watch::Sender<EncryptionRecord>,
     /// Set when the node is stopping.

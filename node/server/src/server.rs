@@ -402,6 +402,7 @@ async fn build_node(
         trial: false,
         founding: Founding::default(),
         unencrypted: false,
+        lacks_key: false.into(),
         reported_encryption: watch::Sender::default(),
         stopping,
     })

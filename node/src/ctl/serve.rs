@@ -36,7 +36,8 @@ Examples:
 
 A node with an empty directory joins its cluster, or waits until `tercet init` founds one.
 
-With a key, a new data directory is encrypted, and any one of the keys opens it later.
+With a key, a new data directory is encrypted, and any one of the keys opens it later. Without one, a new directory of an encrypted
+cluster exits with 78 before it copies anything.
 
 With --offload, an old unit of the archive is read back from every backup that is named, and then only its head stays on the node. Its
 entries are fetched when they are needed. With --offload, --key-file opens the backups, too, and a plain directory stays plain.
@@ -91,7 +92,7 @@ pub(crate) struct ServeArgs {
     keys: KeyArgs,
     #[command(flatten)]
     vault: VaultArgs,
-    /// Confirms that a node which was encrypted now has a plain data directory, and ends that alarm. One start with it is enough
+    /// Confirms a plain data directory for a node that was encrypted, or among nodes that all are. One start with it is enough
     #[arg(long)]
     unencrypted: bool,
     #[command(flatten)]
@@ -235,7 +236,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
         why = server.failed() => Some(why),
     };
     let (node, is_topology) = (server.node().to_owned(), server.is_topology_refused());
-    let is_refused = server.is_outdated();
+    let is_refused = server.is_outdated() || server.lacks_key();
     let hasten = async {
         let signal = stop.wait().await;
         notice(&format!("tercet: node {node}: {signal} again, stopping at once"));

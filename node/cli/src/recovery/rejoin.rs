@@ -116,10 +116,7 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
     let unfenced = fence_and_record(&unapproved, data_dir, &mut old).await?;
     if !identity::key::is_plain(data_dir) {
-        notify(
-            Notice::Unencrypted,
-            "the old directory is encrypted; the new one is only if the node is started with a key",
-        );
+        notify(Notice::Unencrypted, "the old directory is encrypted, so start the node with its key");
     }
     let kept = identity::set_aside(data_dir, own.epoch.number)?;
     dispose(&kept, args.discard, args).await?;

@@ -1,12 +1,14 @@
-//! Raises an alarm when a node that was encrypted has a plain data directory, as after a rejoin or replacement without its key.
+//! Keeps a node of an encrypted cluster from storing plain data, as after a rejoin or replacement without its key.
 //!
-//! The leader of group 0 records in the log which nodes are encrypted. Each node compares that with its own directory.
+//! The leader of group 0 records in the log which nodes are encrypted. A new plain directory hears of that from its peers, and refuses
+//! before it takes part. One that holds data already raises an alarm.
 //!
-//! Invariants: only a node's registered directory changes its record; a plain directory clears the
-//! record only with `serve --unencrypted`; the alarm stops no node, because a recovery may need it.
+//! Invariants: only a node's registered directory changes its record; a plain directory clears the record only with
+//! `serve --unencrypted`; a directory that will refuse is not registered; the alarm stops no node, because a recovery may need it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::future::join_all;
 use tercet_proto::v1;
@@ -23,7 +25,7 @@ pub(crate) fn wanted(node: &Node) -> Option<bool> {
 }
 
 /// The record of the node `id`, as far as this node has applied the log.
-pub(crate) fn recorded(node: &Node, id: u64) -> EncryptionRecord {
+fn recorded(node: &Node, id: u64) -> EncryptionRecord {
     let Ok(zero) = node.group_zero() else { return EncryptionRecord::default() };
     let ledger = zero.state().ledger();
     EncryptionRecord {
@@ -32,7 +34,40 @@ pub(crate) fn recorded(node: &Node, id: u64) -> EncryptionRecord {
     }
 }
 
-/// Keeps the newest record of this node that its peers report. So the alarm does not wait until a new directory has copied the log.
+/// Whether a directory of the node `id` must be encrypted: an earlier one was, or it is new among nodes that all are.
+pub(crate) fn is_expected(node: &Node, id: u64) -> bool {
+    // The nodes that found a cluster are registered one by one, and each is what its operator has made it.
+    let has_changed = node.electorate(0).at.0 > 0;
+    let Ok(zero) = node.group_zero() else { return false };
+    let ledger = zero.state().ledger();
+    let is_plain = |id| ledger.registered(id).is_some() && !ledger.expects_encryption(id);
+    let ids = || node.topology.nodes.iter().map(|entry| entry.id);
+    let are_all_encrypted = ids().any(|id| ledger.expects_encryption(id)) && !ids().any(is_plain);
+    !node.is_original(&ledger) && (ledger.expects_encryption(id) || has_changed && are_all_encrypted)
+}
+
+/// Whether a new directory may take the cluster's entries, by the answers that have admitted it. If not, the node stops.
+pub(super) fn may_copy(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) -> bool {
+    let newest = answers.values().max_by_key(|answer| answer.applied_index);
+    if wanted(node).is_some() || !newest.is_some_and(|answer| answer.expects_encryption) {
+        return true;
+    }
+    node.lacks_key.store(true, Ordering::Release);
+    node.fail(
+        "it was encrypted, or all other nodes are, and without a key it would store their entries in plain text: start it with \
+         --key-file or --key-command, or confirm with --unencrypted; nothing was copied"
+            .to_owned(),
+    );
+    false
+}
+
+/// On the leader of group 0: whether this process is about to refuse in [`may_copy`]. Its id must stay free for the next start.
+pub(super) async fn may_refuse(node: &Node, id: u64, process: Process) -> bool {
+    let is_keyless = |answer: v1::HelloResponse| answer.wants_encryption.is_none() && answer.last_index == 0;
+    id != node.id() && is_expected(node, id) && greet(node, id, process).await.map_or(true, is_keyless)
+}
+
+/// Keeps the newest record of this node that its peers report. So a directory that still copies the log raises no outdated alarm.
 pub(super) fn note_answers(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) {
     if let Some(newest) = answers.values().max_by_key(|answer| answer.applied_index) {
         let record =
@@ -48,7 +83,7 @@ pub(crate) fn is_raised(node: &Node) -> bool {
     }
     let own = recorded(node, node.id());
     let reported = *node.reported_encryption.borrow();
-    if own.applied_index >= reported.applied_index { own.expected } else { reported.expected }
+    own.expected && (own.applied_index >= reported.applied_index || reported.expected)
 }
 
 /// Logs the alarm and makes an event of it, once for each start.
@@ -97,7 +132,11 @@ fn registered_processes(node: &Node, zero: &Group) -> BTreeMap<u64, Process> {
 }
 
 async fn update(node: &Node, zero: &Group, node_id: u64, process: Process) -> Result<(), String> {
-    let wish = if node_id == node.id() { wanted(node) } else { ask(node, node_id, process).await? };
+    let wish = if node_id == node.id() {
+        wanted(node)
+    } else {
+        greet(node, node_id, process).await?.wants_encryption
+    };
     match wish.filter(|expected| *expected != recorded(node, node_id).expected) {
         Some(expected) => zero
             .carry_out(&Command::SetEncryption { node_id, expected })
@@ -107,8 +146,8 @@ async fn update(node: &Node, zero: &Group, node_id: u64, process: Process) -> Re
     }
 }
 
-/// Asks a process of another node for its [`wanted`].
-async fn ask(node: &Node, id: u64, process: Process) -> Result<Option<bool>, String> {
+/// Greets a process of another node. The answer has its [`wanted`].
+async fn greet(node: &Node, id: u64, process: Process) -> Result<v1::HelloResponse, String> {
     let mut request = v1::HelloRequest { header: Some(node.peers.header(id, 0)), ..Default::default() };
     node.topology.ask_with(&mut request);
     let limit = greeting_limit(&node.topology, HELLO_TIMEOUT);
@@ -118,5 +157,5 @@ async fn ask(node: &Node, id: u64, process: Process) -> Result<Option<bool>, Str
     if answer.speaks == 0 || answer.header.as_ref().map(Process::of) != Some(process) {
         return Err("the answer is incomplete, or from another process".into());
     }
-    Ok(answer.wants_encryption)
+    Ok(answer)
 }

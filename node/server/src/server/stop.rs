@@ -3,7 +3,9 @@
 //! Invariants: leadership is given away while all services still run; no open connection is waited for longer than [`DRAIN_MAX`];
 //! the log is closed last.
 
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -18,8 +20,44 @@ const GIVE_AWAY_MAX: Duration = Duration::from_millis(500);
 const DRAIN_MAX: Duration = Duration::from_millis(1_000);
 /// Time limit for the tasks of a stopped node to end.
 const LET_GO_MAX: Duration = Duration::from_secs(3);
+/// What a start makes in a new data directory, besides the proofs. NODE is last: without it, the rest would look like a damaged directory.
+const MADE: [&str; 14] = [
+    "log",
+    "index",
+    "archive",
+    "tables",
+    "days",
+    "fencing",
+    "BACKUP",
+    "BALLAST",
+    "TOPOLOGY",
+    "EPOCH",
+    "EPOCH.old",
+    "LOCK",
+    "NODE.old",
+    "NODE",
+];
+
+/// Removes what a node has made that never took part, so that the next start can make an encrypted directory. Other files stay.
+fn unmake(dir: &Path, groups: u32) -> std::io::Result<()> {
+    let proofs = (0..groups).map(|group| format!("proof-{group}"));
+    for path in proofs.chain(MADE.map(str::to_owned)).map(|name| dir.join(name)) {
+        match path.symlink_metadata() {
+            Ok(found) if found.is_dir() => std::fs::remove_dir_all(path)?,
+            Ok(_) => std::fs::remove_file(path)?,
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
 
 impl Server {
+    /// Whether the node cannot continue because its new data directory must be encrypted. Its stop then empties that directory.
+    #[must_use]
+    pub fn lacks_key(&self) -> bool {
+        self.node.lacks_key.load(Ordering::Acquire)
+    }
+
     /// Hands leadership over, stops serving, stops Raft, writes the last checkpoint and closes the log. Then waits until the data
     /// directory is free.
     pub async fn stop(self) {
@@ -73,6 +111,11 @@ impl Server {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "NODE does not say how far the log has come"),
             Err(_) => tracing::error!("the log did not close"),
+        }
+        if self.lacks_key()
+            && let Err(error) = unmake(self.node.identity.dir(), self.node.groups.count())
+        {
+            tracing::warn!(%error, "the data directory holds no entries; empty it before the node starts with a key");
         }
         Stopped { node: self.node }
     }
