@@ -66,7 +66,8 @@ def all_is_well(cluster, prometheus):
     for number in itertools.count():
         eventually(lambda number=number: client.append("j", [f"k{number}"]))
         wait_for("a refusal", lambda number=number: reason_of(lambda: client.append("j", [f"k{number}"], amount=7)) == "KEY_CONFLICT")
-        if firing := prometheus.firing():
+        # Nobody delivers this journal.
+        if firing := [alert for alert in prometheus.firing() if alert["alertname"] != "TercetDeliveryAbsent"]:
             quiet_since = time.monotonic()
             assert quiet_since < deadline, f"all is well, but {firing}"
         if time.monotonic() > quiet_since + QUIET_SECONDS:
@@ -112,6 +113,8 @@ def a_delivery_stops(cluster, prometheus):
     stuck.deliver("--originals", "inbox")
     prometheus.fires("TercetDeliveryStopped", "journal", [])
     ages = lambda: {labels["journal"]: age for labels, age in prometheus.query('max by (journal) (tercet_journal{what="undelivered_seconds"})')}
+    absent = lambda: {alert["journal"] for alert in prometheus.firing("TercetDeliveryAbsent")} - {"j"}
+    wait_for("the delivery that never began is named", lambda: absent() == {"never"}, pause=0.2)
     wait_for("nothing waits", lambda: ages() == {house.name: 0 for house in houses[1:]}, pause=0.2)
 
 

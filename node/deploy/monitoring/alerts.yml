@@ -152,6 +152,18 @@ groups:
           runbook_url: docs/monitoring.md#a-node-warns
   - name: tercet-recovery
     rules:
+      # A node has an age once it was told of a point. A trial cluster needs no backup.
+      - alert: TercetBackupAbsent
+        expr: >-
+          count by (job) (tercet_node_info)
+          unless on (job) tercet_backup_age_seconds
+          unless on (job) tercet_process{what="trial"} > 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster has no backup."
+          runbook_url: docs/monitoring.md#there-is-no-backup
       # The youngest point that any node knows counts.
       - alert: TercetBackupStale
         expr: min by (job) (tercet_backup_age_seconds - tercet_backup_stale_after_seconds) >= 0
@@ -370,6 +382,17 @@ groups:
         annotations:
           summary: "An entry of journal {{ $labels.journal }} has waited 15 minutes for its delivery to the banks."
           runbook_url: docs/monitoring.md#delivery-has-stopped
+      # A journal has that age from its first delivery on. One that only the calendar names has nothing but `off_calendar`.
+      - alert: TercetDeliveryAbsent
+        expr: >-
+          count by (job, journal) (tercet_journal{what!="off_calendar"})
+          unless on (job, journal) tercet_journal{what="undelivered_seconds"}
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Journal {{ $labels.journal }} has never been delivered to the banks."
+          runbook_url: docs/monitoring.md#delivery-has-never-begun
       - alert: TercetHoldOverdue
         expr: avg by (job, journal) (tercet_journal{what="hold_overdue_seconds"} > bool 90) > 0.5
         for: 30s

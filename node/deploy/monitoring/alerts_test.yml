@@ -56,6 +56,7 @@ tests:
       - { series: 'tercet_node_info{job="tercet", instance="a2:7301", node="a2", cluster="clearing", site="east", zone="a", version="0.1.0"}', values: "1x9 stale" }
       - { series: 'up{job="tercet", instance="b1:7301"}', values: "1x300" }
       - { series: 'tercet_node_info{job="tercet", instance="b1:7301", node="b1", cluster="clearing", site="east", zone="b", version="0.1.0"}', values: "1x300" }
+      - { series: 'tercet_backup_age_seconds{job="tercet", instance="b1:7301", node="b1"}', values: "9x300" }
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 5m
@@ -373,7 +374,7 @@ tests:
           - { labels: '{alertname="TercetHoldOverdue", journal="j"}', value: 1 }
           - { labels: '{alertname="TercetHoldTimeoutsSuspended", journal="k"}', value: 1 }
 
-  - name: a stopped delivery alerts until it goes on, and an idle, slow or absent one does not
+  - name: a stopped delivery alerts until it goes on, and an idle or slow one does not
     interval: 1m
     input_series:
       - { series: 'tercet_journal{job="tercet", node="a1", journal="stopped", what="undelivered_seconds"}', values: "0+60x20 0x10" }
@@ -394,6 +395,52 @@ tests:
           - { labels: '{alertname="TercetDeliveryStopped", journal="stopped"}', value: 1 }
       - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
         eval_time: 23m
+        exp_samples: []
+
+  - name: a cluster has no backup until some node was told of a point, unless it is a trial
+    interval: 1m
+    input_series:
+      - { series: 'tercet_node_info{job="tercet", instance="a1:7301", node="a1", zone="a"}', values: "1x30" }
+      - { series: 'tercet_node_info{job="tercet", instance="b1:7301", node="b1", zone="b"}', values: "1x30" }
+      - { series: 'tercet_process{job="tercet", node="a1", what="trial"}', values: "0x30" }
+      - { series: 'tercet_backup_age_seconds{job="tercet", node="a1"}', values: "_x20 9x10" }
+      - { series: 'tercet_node_info{job="tercet-other", instance="x1:7301", node="x1", zone="a"}', values: "1x30" }
+      - { series: 'tercet_backup_age_seconds{job="tercet-other", node="x1"}', values: "9x30" }
+      - { series: 'tercet_node_info{job="tercet-trial", instance="t1:7301", node="t1", zone="a"}', values: "1x30" }
+      - { series: 'tercet_process{job="tercet-trial", node="t1", what="trial"}', values: "1x30" }
+      - { series: 'up{job="tercet", instance="a1:7301"}', values: "1x30" }
+      - { series: 'up{job="tercet", instance="b1:7301"}', values: "1x30" }
+      - { series: 'up{job="tercet-other", instance="x1:7301"}', values: "1x30" }
+      - { series: 'up{job="tercet-trial", instance="t1:7301"}', values: "1x30" }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="TercetBackupAbsent", job="tercet"}', value: 1 }
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 22m
+        exp_samples: []
+
+  - name: a journal is named until its first delivery
+    interval: 1m
+    input_series:
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="late", what="business_date_seconds"}', values: "0+60x80" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="late", what="undelivered_seconds"}', values: "_x70 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="delivered", what="business_date_seconds"}', values: "0+60x80" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="delivered", what="undelivered_seconds"}', values: "0x80" }
+    promql_expr_test:
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 59m
+        exp_samples: []
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 62m
+        exp_samples:
+          - { labels: '{alertname="TercetDeliveryAbsent", journal="late"}', value: 1 }
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 72m
         exp_samples: []
 
   - name: each alarm of clearing fires, and ends

@@ -20,6 +20,8 @@ pub enum ConcernKind {
     NotConverted,
     /// Class geo may do without the remote site, because it once had to.
     EmergencyPolicy,
+    /// No node knows a point of a backup, and the cluster is no trial.
+    NoBackup,
     /// A voter's status has a warning.
     NodeWarns,
 }
@@ -32,6 +34,7 @@ impl ConcernKind {
             Self::LevelTooLow => "level_too_low",
             Self::NotConverted => "not_converted",
             Self::EmergencyPolicy => "emergency_policy",
+            Self::NoBackup => "no_backup",
             Self::NodeWarns => "node_warns",
         }
     }
@@ -71,6 +74,12 @@ pub fn concerns(views: &[NodeView], level: u32) -> Vec<Concern> {
                    `tercet policy set --geo required`";
         add(ConcernKind::EmergencyPolicy, why.to_owned());
     }
+    if lacks_backup(views) {
+        add(
+            ConcernKind::NoBackup,
+            "the cluster has no backup: begin one with `tercet backup run`".to_owned(),
+        );
+    }
     for view in views.iter().filter(|view| view.info.is_voter() && views::state(views, view) == NodeState::Up)
     {
         let Ok(status) = &view.status else { continue };
@@ -79,6 +88,13 @@ pub fn concerns(views: &[NodeView], level: u32) -> Vec<Concern> {
         }
     }
     found
+}
+
+/// Nodes that wait to be founded have nothing to back up.
+fn lacks_backup(views: &[NodeView]) -> bool {
+    let up = views.iter().filter(|view| views::state(views, view) == NodeState::Up);
+    let is_real = |status: &v1::NodeStatus| !status.trial && !status.cluster_id.is_empty();
+    up.flat_map(|view| &view.status).any(is_real) && views::backup(views).is_none()
 }
 
 /// A topology file that differs is harmless, because the cluster's own copy holds.
@@ -106,6 +122,16 @@ mod tests {
         assert_eq!(kinds(5, |status| status.groups[0].unconverted_journals = 2), [LevelTooLow]);
         assert_eq!(kinds(6, |status| status.groups[0].unconverted_journals = 2), [NotConverted]);
         assert_eq!(kinds(6, |status| status.groups[0].has_emergency_policy = true), [EmergencyPolicy]);
+        for (trial, backup, expected) in [
+            (false, None, &[NoBackup][..]),
+            (true, None, &[]),
+            (false, Some(v1::BackupStatus::default()), &[]),
+        ] {
+            let founded = |status: &mut v1::NodeStatus| {
+                (status.cluster_id, status.trial, status.backup) = ("c".into(), trial, backup.clone());
+            };
+            assert_eq!(kinds(6, founded), expected);
+        }
         assert_eq!(kinds(6, |status| status.warnings.push("something new".into())), [NodeWarns]);
         assert_eq!(kinds(6, |status| status.warnings.push(format!("3 {}", HARMLESS[0]))), []);
     }

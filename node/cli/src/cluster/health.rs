@@ -39,8 +39,8 @@ Asks every node, and changes nothing. Name an endpoint in each zone. It waits a 
 Exit codes:
   0   safe: every class of payments is accepted, every voter has caught up, and class city survives the loss of any one zone
   1   degraded: payments are accepted, but a voter is missing or warns, the loss of one zone would stop them, class geo goes without the
-      remote site, an emergency's policy is not revoked, the level is not raised, a journal is not converted, or records or encryption
-      are lost; NOT SALVAGED: acknowledged payments may be missing after a takeover or restore
+      remote site, an emergency's policy is not revoked, the level is not raised, a journal is not converted, there is no backup, or records
+      or encryption are lost; NOT SALVAGED: acknowledged payments may be missing after a takeover or restore
   2   refused: some class of payments is not accepted; NO ANSWER: no node answers, or the leader does not
   3   unknown: the command line is wrong, or the caller lacks the right
 
