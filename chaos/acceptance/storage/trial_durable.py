@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import stat
+import struct
 import subprocess
 
 import pytest
@@ -24,6 +25,8 @@ KEY = ("--key-file", "first.key")
 SALVAGED = {"journal": "j", "seq": 9, "entry_hash": "00" * 32, "content_hash": "00" * 32, "recorded_at": "", "class": "city", "evidence": "acknowledged", "now": "new"}
 # Whoever has them can be anybody, so root gives them to nobody.
 KEPT_BY_ROOT = {"ca/node-ca.key", "ca/client-ca.key"}
+# They say nothing of customers or money. All else is private.
+OPEN = re.compile(r"share(/.*)?|(ca|etc)/.*(?<!key)\.(pem|csr)")
 
 
 class Home:
@@ -38,7 +41,7 @@ class Home:
         found = {str(path): path.lstat() for path in [self.dir, *self.dir.rglob("*")]}
         return {path: (one.st_ino, one.st_mtime_ns if stat.S_ISREG(one.st_mode) else 0) for path, one in found.items()}
 
-    def __call__(self, *words, writes=True, private=False, code=0, tamper=()):
+    def __call__(self, *words, writes=True, code=0, tamper=()):
         """Runs a command, judges what it has written, and returns its output. `tamper`: more arguments of strace."""
         before = self.listing()
         for path in before if IS_ROOT else []:
@@ -58,8 +61,7 @@ class Home:
             owner = 0 if name in KEPT_BY_ROOT else SERVICE
             why = [fault_of(traced[path]) if path in traced else "was written unseen"]
             why.append(IS_ROOT and (found.st_uid, found.st_gid) != (owner, owner) and f"belongs to {found.st_uid}:{found.st_gid}")
-            is_secret = private or name.endswith((".key", "key.pem"))
-            why.append(is_secret and found.st_mode & 0o077 and f"has the mode {found.st_mode & 0o777:o}")
+            why.append(not OPEN.fullmatch(name) and found.st_mode & 0o077 and f"has the mode {found.st_mode & 0o777:o}")
             why.append(name.endswith((".part", ".tmp", ".new")) and "is left over")
             faults += [f"{name} {one}" for one in why if one]
         self.commands, self.files = self.commands + 1, self.files + len(written)
@@ -74,6 +76,7 @@ class Home:
 
 def without_a_cluster(home, topology):
     home("man", "share/man/man1")
+    home.expect((home.dir / "share/man/man1/tercet.1").stat().st_mode & 0o777 == 0o644, "everybody reads the manual")
     home("keys", "new", "first.key")
     home("keys", "new", "second.key")
     home("certs", "init", "--ca", "ca", "--cluster", "outside")
@@ -106,12 +109,12 @@ def clearing_day(home):
     statement = ("statement", "AAAACNBJ", *journal, "--from", DAY, "--to", DAY, "--csv")
     home(*statement, "--out", "out/banks/statement.csv")
     file = home.dir / "out/banks/statement.csv"
-    home.expect(file.stat().st_mode & 0o777 == 0o644, "an output follows the umask")
     home.expect(home(*statement, "--out", "/dev/stdout", writes=False) == file.read_text(), "/dev/stdout is an output")
-    file.chmod(0o600)
-    home(*statement, "--out", file, private=True)
+    file.chmod(0o644)
+    home(*statement, "--out", file)
+    file.chmod(0o644)
     (home.dir / "latest.csv").symlink_to(file)
-    home(*statement, "--out", "latest.csv", private=True)
+    home(*statement, "--out", "latest.csv")
     home.expect((home.dir / "latest.csv").is_symlink(), "a link stays one")
 
     entries = [json.loads(line)["entry"] for line in home("read", *journal, writes=False).splitlines()]
@@ -136,6 +139,29 @@ def packs(home):
         shutil.rmtree(pack.with_name(".pack.part"), ignore_errors=True)
 
 
+def prepared(home):
+    """A folder with a group or a default access control list gives its rights to all that is written below it, whatever the umask."""
+    group, nobody = SERVICE + 1 if IS_ROOT else os.getgid(), 0xFFFFFFFF
+    rules = [(1, 7, nobody), (2, 5, SERVICE), (4, 0, nobody), (16, 5, nobody), (32, 5, nobody)]
+    listed = struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *rule) for rule in rules)
+    for number, words in enumerate([("deliver", "--local"), ("export",), ("pack", "make", DAY)]):
+        for has_list in (False, True):
+            out = home.dir.parent / f"prepared-{number}-{has_list}"
+            out.mkdir(0o700)
+            if has_list:
+                os.setxattr(out, "system.posix_acl_default", listed)
+            else:
+                os.chown(out, -1, group)
+                out.chmod(0o2750)
+            for _ in ("new", "again"):
+                command = [TERCET, *words, "--journal", "cnaps", "--out", out]
+                subprocess.run(command, env={**os.environ, **home.env}, umask=0o077, stdout=subprocess.DEVNULL, timeout=240, check=True)
+            home.expect(any(out.rglob("*/*")), f"{words} writes folders")
+            for path in out.rglob("*"):
+                has_reader = struct.pack("<HHI", *rules[1]) in os.getxattr(path, "system.posix_acl_access") if has_list else path.stat().st_gid == group
+                home.expect(has_reader and path.stat().st_mode & 0o777 == (0o750 if path.is_dir() else 0o640), f"{path} is shared, and no more")
+
+
 def operation(home, cluster):
     home("member", "remove", "b2", "--ask", "asked", "--reason", "a trial", "--certs", cluster.pki.client("human/first"))
     home("approval", "sign", "asked", "--certs", cluster.pki.client("human/second"))
@@ -146,18 +172,18 @@ def operation(home, cluster):
 
 def backup_and_restore(home, cluster):
     store = home.dir / "backups/ledger"
-    home("backup", "run", "--to", store, *KEY, "--once", private=True)
-    home("keys", "rewrap", "--backup", store, *KEY, "--new-key-file", "first.key", "--new-key-file", "second.key", private=True)
+    home("backup", "run", "--to", store, *KEY, "--once")
+    home("keys", "rewrap", "--backup", store, *KEY, "--new-key-file", "first.key", "--new-key-file", "second.key")
     home("restore", "drill", "--from", store, *KEY, "--out", "reports/restore", "--scratch", "scratch")
     (home.dir / "new.toml").write_text(cluster.toml("a1").replace('"outside"', '"restored"'))
     home("restore", "plan", "--from", store, *KEY, "--topology", "new.toml", "--out", "plan.json")
     restore = ("restore", "run", "plan.json", *KEY, "--node-key-file", "first.key")
-    home(*restore, "--node", "a1", "--data-dir", "lib/restored/a1", private=True)
+    home(*restore, "--node", "a1", "--data-dir", "lib/restored/a1")
     (home.dir / "lib/empty").mkdir(0o700)
-    home(*restore, "--node", "a2", "--data-dir", "lib/empty", private=True)
+    home(*restore, "--node", "a2", "--data-dir", "lib/empty")
     (home.dir / "lib/mounted/lost+found").mkdir(0o700, parents=True)
-    home(*restore, "--node", "b1", "--data-dir", "lib/mounted", private=True)
-    home("keys", "rewrap", "--data-dir", "lib/restored/a1", *KEY, "--new-key-file", "second.key", private=True)
+    home(*restore, "--node", "b1", "--data-dir", "lib/mounted")
+    home("keys", "rewrap", "--data-dir", "lib/restored/a1", *KEY, "--new-key-file", "second.key")
 
 
 def lost_city(home, cluster):
@@ -165,10 +191,10 @@ def lost_city(home, cluster):
     dir = cluster["a1"].dir.rename(home.dir / "lib/a1")
     for unit in dir.glob("archive/0/*.unit"):
         unit.write_bytes(unit.read_bytes()[:-1])
-    home("archive", "repair", "--data-dir", dir, "--from", cluster["a2"].dir, private=True)
+    home("archive", "repair", "--data-dir", dir, "--from", cluster["a2"].dir)
     for name in ("EPOCH", "EPOCH.old"):
         (dir / name).unlink()
-    home("epoch", "restore", dir, private=True)
+    home("epoch", "restore", dir)
     home("archive", "verify", dir, "--scratch", "scratch", writes=False)
     home("inspect", dir, writes=False)
 
@@ -183,7 +209,7 @@ def lost_city(home, cluster):
     (home.dir / "salvaged.ndjson").write_text(json.dumps(line) + "\n{\n")
     home("append", "--file", "salvaged.ndjson", "--batch", "1", "--receipts", "some.ndjson", code=2)
     home.expect(all('"lost"' in (home.dir / name).read_text() for name in ("receipts.ndjson", "some.ndjson")), "the receipts are written")
-    home("rejoin", "--data-dir", dir, private=True)
+    home("rejoin", "--data-dir", dir)
 
 
 @pytest.mark.patient
@@ -198,6 +224,7 @@ def trial(dir):
             create_by_command(remote.endpoint, "j", accounts="AB")
             clearing_day(home)
             packs(home)
+            prepared(home)
             operation(home, cluster)
             cut(cluster["a1"])
             wait_for("a2 has the unit, too", lambda: any(cluster["a2"].dir.glob("archive/0/*.unit")))

@@ -156,7 +156,7 @@ fn choose(config: &Config, name: Option<&str>) -> Result<(), Failure> {
 fn lock_folder(path: &Path) -> Result<File, Failure> {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let opened = durable::make_dirs(folder, Access::Ordinary).and_then(|()| File::open(folder));
+    let opened = durable::make_dirs(folder, Access::Open).and_then(|()| File::open(folder));
     let opened = opened.map_err(|error| Failure::failed(format!("{}: {error}", folder.display())))?;
     // NFS locks no folder, and a home there must still work.
     if let Err(error) = opened.lock() {
@@ -166,6 +166,6 @@ fn lock_folder(path: &Path) -> Result<File, Failure> {
 }
 
 fn save(config: &Config) -> Result<(), Failure> {
-    durable::write(&config.path, config.text().as_bytes())
+    durable::write_as(&config.path, Access::Open, config.text().as_bytes())
         .map_err(|error| Failure::failed(format!("{}: {error}", config.path.display())))
 }

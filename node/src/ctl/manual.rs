@@ -73,7 +73,7 @@ pub(super) fn man(args: &ManArgs, command: Command) -> Result<(), Failure> {
     let mut command = command.disable_help_subcommand(true);
     command.build();
     let mut pages = Vec::new();
-    durable::make_dirs(&args.dir, Access::Ordinary)
+    durable::make_dirs(&args.dir, Access::Open)
         .and_then(|()| write_pages(&command, &args.dir, &mut pages))
         .map_err(|error| Failure::failed(format!("{}: {error}", args.dir.display())))?;
     print(&if args.json {
@@ -91,7 +91,7 @@ fn write_pages(command: &Command, dir: &Path, names: &mut Vec<String>) -> io::Re
     for (name, meaning) in variables(command) {
         text += &format!(".TP\n\\fB{name}\\fR\n{}\n", meaning.replace('-', "\\-"));
     }
-    durable::write(&dir.join(page.get_filename()), text.as_bytes())?;
+    durable::write_as(&dir.join(page.get_filename()), Access::Open, text.as_bytes())?;
     names.push(page.get_filename());
     let mut shown = command.get_subcommands().filter(|command| !command.is_hide_set());
     shown.try_for_each(|command| write_pages(command, dir, names))

@@ -14,6 +14,7 @@ mod acl;
 mod file;
 mod folder;
 mod owner;
+mod sharing;
 mod stream;
 
 use rustix::io::Errno;
@@ -22,20 +23,24 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use file::{NewFile, write};
+pub use file::{NewFile, write, write_as};
 pub use folder::{
-    exchange, inherits_otherwise, make_dirs, recover_dir, rename, replace_dir, sync_dir, sync_tree,
+    exchange, inherits_otherwise, make_dirs, prepare_like, recover_dir, rename, replace_dir, sync_dir,
+    sync_tree,
 };
 pub use owner::{Owner, create, open};
 pub use rustix::fs::OFlags;
 pub use stream::Stream;
 
-/// Who may read what is written. The umask applies to every mode.
+/// Who may read what is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Whoever the umask allows. A file that replaces another one takes its mode.
+    /// An output: only its owner, unless its folder is prepared with a group or a default access control list. The mode of a file that
+    /// it replaces does not count.
     Ordinary,
-    /// Everybody may read it, and its owner write.
+    /// Whoever the umask allows, for what says nothing of customers or money. A file that replaces another one takes its mode.
+    Open,
+    /// Everybody may read it if the umask allows, and its owner write.
     Public,
     /// Only its owner.
     Private,
@@ -48,17 +53,17 @@ pub enum Access {
 impl Access {
     const fn file_mode(self) -> u32 {
         match self {
-            Self::Ordinary => 0o666,
+            Self::Open => 0o666,
             Self::Public => 0o644,
-            Self::Private | Self::Key | Self::Own => 0o600,
+            Self::Ordinary | Self::Private | Self::Key | Self::Own => 0o600,
         }
     }
 
     const fn dir_mode(self) -> u32 {
         match self {
-            Self::Ordinary => 0o777,
+            Self::Open => 0o777,
             Self::Public => 0o755,
-            Self::Private | Self::Key | Self::Own => 0o700,
+            Self::Ordinary | Self::Private | Self::Key | Self::Own => 0o700,
         }
     }
 }

@@ -31,11 +31,43 @@ pub(super) fn exists(path: &Path) -> io::Result<bool> {
     Ok(read(path, ACCESS)?.is_some())
 }
 
+/// Whether a directory passes a list on to new files.
+pub(super) fn is_passed_on(dir: &Path) -> io::Result<bool> {
+    let [posix, nfs] = INHERITED;
+    Ok(read(dir, posix)?.is_some() || read(dir, nfs)?.is_some_and(|list| names_an_heir(&list)))
+}
+
+/// Whether an NFSv4 list lets new files inherit a right for a named user or group. Every directory there has a list, if only of its mode.
+pub(super) fn names_an_heir(list: &[u8]) -> bool {
+    const ALLOW: u32 = 0;
+    const FILE_INHERIT: u32 = 1;
+    // After the count, each entry is its type, its flags, its rights, and a name with its length, filled up to four bytes.
+    let mut rest = list.as_chunks::<4>().0.get(1..).unwrap_or_default();
+    while let [kind, flags, _, length, after @ ..] = rest {
+        let [kind, flags, length] = [kind, flags, length].map(|word| u32::from_be_bytes(*word));
+        let Some(name) = after.as_flattened().get(..length as usize) else { break };
+        if kind == ALLOW && flags & FILE_INHERIT != 0 && !name.ends_with(b"@") {
+            return true;
+        }
+        rest = &after[name.len().div_ceil(4)..];
+    }
+    false
+}
+
 /// Gives `file` the list of the file at `model`, or takes its list away if that one has none.
 pub(super) fn copy(model: &Path, file: &File) -> io::Result<()> {
-    match read(model, ACCESS)? {
-        Some(list) => Ok(fsetxattr(file, ACCESS, &list, XattrFlags::empty())?),
-        None => match fremovexattr(file, ACCESS) {
+    copy_named(model, file, ACCESS)
+}
+
+/// The same for what a directory passes on.
+pub(super) fn copy_inherited(model: &Path, dir: &File) -> io::Result<()> {
+    INHERITED.iter().try_for_each(|name| copy_named(model, dir, name))
+}
+
+fn copy_named(model: &Path, file: &File, name: &str) -> io::Result<()> {
+    match read(model, name)? {
+        Some(list) => Ok(fsetxattr(file, name, &list, XattrFlags::empty())?),
+        None => match fremovexattr(file, name) {
             Err(error) if error != Errno::NODATA && !is_unsupported(error) => Err(error.into()),
             _ => Ok(()),
         },

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, OFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use super::owner::{Seen, open_as};
+use super::owner::open_as;
+use super::sharing::Seen;
 use super::{Access, Stream, acl, close, finish, parent, part_beside, sync_dir};
 
 const BUFFER_BYTES: usize = 32 * 1024;
@@ -68,7 +69,7 @@ impl NewFile {
             return Err(error);
         }
         let replaced = self.replaced();
-        let model = replaced.filter(|_| self.access == Access::Ordinary);
+        let model = replaced.filter(|_| self.access == Access::Open);
         let mode = if model.is_some() { Access::Private } else { self.access }.file_mode();
         let file = loop {
             let part = self.via.clone().unwrap_or_else(|| part_beside(&self.path));
@@ -189,17 +190,25 @@ impl Drop for NewFile {
 /// # Errors
 /// The system returned an error.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_as(path, Access::Ordinary, bytes)
+}
+
+/// Like [`write()`], for other readers.
+///
+/// # Errors
+/// The system returned an error.
+pub fn write_as(path: &Path, access: Access, bytes: &[u8]) -> io::Result<()> {
     use ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
     let found = path.symlink_metadata().ok();
     if found.as_ref().is_none_or(fs::Metadata::is_file) {
-        match NewFile::new(path, Access::Ordinary).put(bytes) {
+        match NewFile::new(path, access).put(bytes) {
             Err(error)
                 if found.is_some()
                     && matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy) => {}
             written => return written,
         }
     }
-    let mut stream = Stream::create(path)?;
+    let mut stream = Stream::open(path, access, false)?;
     stream.write_all(bytes)?;
     stream.sync()
 }

@@ -6,12 +6,13 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, RenameFlags, openat, renameat_with, statat};
 
 use super::owner::{self, Owner};
+use super::sharing::{Seen, Sharing};
 use super::{Access, acl, parent, unless_unsupported};
 
 /// Makes the names in a directory durable.
@@ -52,17 +53,42 @@ pub fn make_dirs(dir: &Path, access: Access) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a file that is created in `dir` would get another owner, group or access control list than `file` has got in its own directory.
+/// Whether a file that is created in `dir` would get another owner, group, mode or access control list than `file` has got in its own directory.
 /// A rename changes none of them.
 ///
 /// # Errors
 /// The system returned an error.
 pub fn inherits_otherwise(dir: &Path, file: &Path) -> io::Result<bool> {
-    const SET_GROUP_ID: u32 = 0o2000;
-    let (target, made) = (fs::metadata(dir)?, fs::metadata(file)?);
+    let made = fs::metadata(file)?;
     Ok(Owner::of_tree(dir).is_some_and(|owner| owner.uid() != made.uid())
-        || target.mode() & SET_GROUP_ID != 0 && target.gid() != made.gid()
+        || !Sharing::of(dir, Access::Ordinary)?.fits(Seen::from(&made))
         || !acl::inherit_alike(dir, parent(file))?)
+}
+
+/// Gives the empty directory `new` the group, the mode and the lists of `model`, whose place it is to take. So it is prepared as that one is.
+///
+/// # Errors
+/// The system returned an error, or `model` is prepared for a group that this user cannot give.
+pub fn prepare_like(new: &Path, model: &Path) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let (dir, wanted) = (File::from(openat(CWD, new, flags, Mode::empty())?), fs::metadata(model)?);
+    let (made, sharing) = (dir.metadata()?, Sharing::of(model, Access::Ordinary)?);
+    // Then `new` has got the same from the folder above.
+    if sharing.is_from_above() {
+        return Ok(());
+    }
+    acl::copy_inherited(model, &dir)?;
+    if made.gid() != wanted.gid() && fchown(&dir, None, Some(wanted.gid())).is_err() {
+        let why = "this user is not of the folder's group: prepare the folder above it instead";
+        return if sharing == Sharing::Nobody {
+            Ok(())
+        } else {
+            Err(io::Error::new(ErrorKind::PermissionDenied, why))
+        };
+    }
+    acl::copy(model, &dir)?;
+    // A needless chmod by a user who is not of the group would clear the setgid bit.
+    if dir.metadata()?.mode() == wanted.mode() { Ok(()) } else { dir.set_permissions(wanted.permissions()) }
 }
 
 fn sync_parents(from: &Path, to: &Path) -> io::Result<()> {

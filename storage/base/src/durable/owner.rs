@@ -8,7 +8,7 @@
 //! given away, never a path, a link, or a file that has a second name.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
@@ -21,10 +21,10 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::is_unsupported;
+use super::sharing::{Seen, Sharing};
 use super::{Access, parent, part_beside};
 
 const ROOT: u32 = 0;
-const STICKY_OR_OTHERS_WRITE: u32 = 0o1002;
 const GROUP_OR_OTHERS_WRITE: u32 = 0o022;
 
 /// A user other than root, with a group.
@@ -34,30 +34,14 @@ pub struct Owner {
     pub(super) gid: u32,
 }
 
-/// What counts of a file or directory.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Seen {
-    pub(super) uid: u32,
-    pub(super) gid: u32,
-    pub(super) mode: u32,
-}
-
-impl From<&Metadata> for Seen {
-    fn from(found: &Metadata) -> Self {
-        Self { uid: found.uid(), gid: found.gid(), mode: found.mode() }
-    }
-}
-
-impl Seen {
-    pub(super) const fn is_shared(self) -> bool {
-        self.mode & STICKY_OR_OTHERS_WRITE != 0
-    }
-}
-
 /// To whom root gives a file. `dirs` are its directory and, for a key, those above it. Pure.
 pub(super) fn heir(access: Access, replaced: Option<Seen>, dirs: &[Seen]) -> Option<Owner> {
     let dir = dirs.first().filter(|dir| access != Access::Own && !dir.is_shared())?;
-    let owners = if access == Access::Ordinary { [replaced, Some(*dir)] } else { [Some(*dir), replaced] };
+    let owners = if matches!(access, Access::Ordinary | Access::Open) {
+        [replaced, Some(*dir)]
+    } else {
+        [Some(*dir), replaced]
+    };
     let Seen { uid, gid, .. } = owners.into_iter().flatten().find(|seen| seen.uid != ROOT)?;
     // Whoever may write to the nearest directory of root's could have begun the tree.
     let top = dirs.iter().find(|dir| dir.uid == ROOT || dir.is_shared());
@@ -127,11 +111,33 @@ pub(super) fn open_as(
     mode: u32,
     replaced: Option<Seen>,
 ) -> io::Result<File> {
-    let Some(((dir, owner), name)) = place_of(path, access, replaced)?.zip(path.file_name()) else {
+    let sharing = Sharing::of(parent(path), access)?;
+    let file = open_owned(path, access, flags, mode, sharing, replaced)?;
+    if sharing.is_from_above() && file.metadata().is_ok_and(|found| found.is_file() && found.nlink() == 1) {
+        sharing.impose(&file);
+    }
+    Ok(file)
+}
+
+fn open_owned(
+    path: &Path,
+    access: Access,
+    flags: OFlags,
+    mode: u32,
+    sharing: Sharing,
+    replaced: Option<Seen>,
+) -> io::Result<File> {
+    let Some(((dir, mut owner), name)) = place_of(path, access, replaced)?.zip(path.file_name()) else {
         let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        return Ok(openat(CWD, path, flags, Mode::from_raw_mode(mode))?.into());
+        return Ok(sharing
+            .create(mode, false, |mode| openat(CWD, path, flags, Mode::from_raw_mode(mode)))?
+            .into());
     };
-    let file = open_at(&dir, name, flags, mode)?;
+    // The rights are those of the folder's group, and not of the replaced file's.
+    if sharing != Sharing::Nobody {
+        owner.gid = dir.metadata()?.gid();
+    }
+    let file = sharing.create(mode, false, |mode| open_at(&dir, name, flags, mode))?;
     if file.metadata()?.uid() == ROOT {
         owner.give(&file).inspect_err(|_| {
             if flags.contains(OFlags::EXCL) {
@@ -160,12 +166,19 @@ pub fn create(path: &Path, access: Access) -> io::Result<File> {
 
 /// Makes one directory. One that is given away gets its name last, so that no other writer and no crash finds it as root's.
 pub(super) fn make_dir(path: &Path, access: Access) -> io::Result<()> {
+    let sharing = Sharing::of(parent(path), access)?;
     let Some(((dir, owner), name)) = place_of(path, access, None)?.zip(path.file_name()) else {
-        return fs::DirBuilder::new().mode(access.dir_mode()).create(path);
+        sharing.create(access.dir_mode(), true, |mode| fs::DirBuilder::new().mode(mode).create(path))?;
+        if sharing.is_from_above() {
+            let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            sharing.impose(&openat(CWD, path, flags, Mode::empty())?.into());
+        }
+        return Ok(());
     };
     let part = loop {
         let part = part_beside(path).file_name().unwrap_or_default().to_owned();
-        match mkdirat(&dir, &part, Mode::from_raw_mode(access.dir_mode())) {
+        match sharing.create(access.dir_mode(), true, |mode| mkdirat(&dir, &part, Mode::from_raw_mode(mode)))
+        {
             Err(Errno::EXIST) => {}
             made => break made.map(|()| part)?,
         }
@@ -176,6 +189,9 @@ pub(super) fn make_dir(path: &Path, access: Access) -> io::Result<()> {
             return Err(ErrorKind::DirectoryNotEmpty.into());
         }
         owner.give(&made)?;
+        if sharing.is_from_above() {
+            sharing.impose(&made);
+        }
         made.sync_all().or_else(super::unless_unsupported)?;
         match renameat_with(&dir, &part, &dir, name, RenameFlags::NOREPLACE) {
             Err(error) if is_unsupported(error) => rename_dir_if_free(&dir, &part, name),

@@ -2,10 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 
+use super::sharing::Sharing;
 use super::unless_unsupported;
 use super::{Access, close, open, parent, sync_dir};
 
@@ -24,7 +26,7 @@ impl Stream {
     /// # Errors
     /// The system returned an error.
     pub fn create(path: &Path) -> io::Result<Self> {
-        Self::open(path, false)
+        Self::open(path, Access::Ordinary, false)
     }
 
     /// Creates the file, or writes on at its end.
@@ -32,20 +34,28 @@ impl Stream {
     /// # Errors
     /// The system returned an error.
     pub fn append(path: &Path) -> io::Result<Self> {
-        Self::open(path, true)
+        Self::open(path, Access::Ordinary, true)
     }
 
-    fn open(path: &Path, appends: bool) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, access: Access, appends: bool) -> io::Result<Self> {
         let flags = OFlags::WRONLY | OFlags::EXCL | if appends { OFlags::APPEND } else { OFlags::empty() };
-        let file = match open(path, Access::Ordinary, flags) {
+        let file = match open(path, access, flags) {
             // What exists keeps its owner, and so nothing is given away through a link.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                File::options().write(true).create(true).append(appends).truncate(!appends).open(path)?
+                let mut options = File::options();
+                options.write(true).create(true).mode(access.file_mode());
+                options.append(appends).truncate(!appends).open(path)?
             }
             created => created?,
         };
         // A file that has been removed, which standard output can be, has no directory.
         let real = if file.metadata()?.is_file() { path.canonicalize().ok() } else { None };
+        // A file that standard output leads to is the shell's.
+        let is_named =
+            !["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"].iter().any(|dir| path.starts_with(dir));
+        if let Some(real) = real.as_deref().filter(|_| access == Access::Ordinary && is_named) {
+            Sharing::of(parent(real), access)?.impose(&file);
+        }
         Ok(Self {
             file: BufWriter::new(file),
             dir: real.map(|real| parent(&real).to_owned()),

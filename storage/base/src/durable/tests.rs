@@ -5,7 +5,8 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 
-use super::owner::{Seen, heir};
+use super::owner::heir;
+use super::sharing::{Seen, Sharing};
 use super::*;
 
 const SERVICE: u32 = 4_321;
@@ -151,16 +152,76 @@ fn a_name_is_not_taken_from_an_empty_directory_where_renames_always_replace() {
 }
 
 #[test]
-fn an_output_follows_the_umask_or_the_file_that_it_replaces() {
+fn an_open_file_follows_the_umask_or_the_file_that_it_replaces() {
     let dir = tempfile::tempdir().unwrap();
     let (path, usual) = (dir.path().join("file"), dir.path().join("usual"));
+    let _umask = sharing::UMASK.lock().unwrap();
     fs::write(&usual, "").unwrap();
-    write(&path, b"1").unwrap();
+    write_as(&path, Access::Open, b"1").unwrap();
     assert_eq!(mode(&path), mode(&usual));
     for kept in [0o600, 0o664] {
         fs::set_permissions(&path, Permissions::from_mode(kept)).unwrap();
-        write(&path, b"2").unwrap();
+        write_as(&path, Access::Open, b"2").unwrap();
         assert_eq!(mode(&path), kept);
+    }
+}
+
+#[test]
+fn only_a_prepared_folder_shares_its_outputs() {
+    let group = |rights, is_inherited| Sharing::Group { gid: 7, rights, is_inherited };
+    for (modes, expected) in [
+        (&[0o755, 0o755][..], Sharing::Nobody),
+        (&[0o770, 0o755], Sharing::Nobody),
+        (&[0o1777], Sharing::Nobody),
+        (&[0o2750], group(0o050, true)),
+        (&[0o2775, 0o2750], group(0o070, true)),
+        (&[0o755, 0o755, 0o2750], group(0o050, false)),
+        (&[0o700, 0o2750], Sharing::Nobody),
+        (&[0o755, 0o2775, 0o2750], Sharing::Nobody),
+    ] {
+        let dirs = modes.iter().map(|&mode| Seen { uid: 1, gid: 7, mode });
+        assert_eq!(Sharing::by_modes(dirs), expected, "{modes:?}");
+    }
+    let list = |flags: u8, name: &[u8; 6]| {
+        [&[0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, flags, 0, 0, 0, 1, 0, 0, 0, 6][..], name, &[0; 2]].concat()
+    };
+    let lists =
+        [list(3, b"bank@x"), list(0, b"bank@x"), list(3, b"GROUP@"), list(3, b"bank@x")[..22].to_vec()];
+    assert_eq!(lists.map(|list| acl::names_an_heir(&list)), [true, false, false, false]);
+}
+
+#[test]
+fn an_output_gets_the_rights_of_its_folder_whatever_it_replaces() {
+    for (prepared, of_file, of_dir) in [(0o755, 0o600, 0o700), (0o2750, 0o640, 0o750), (0o2770, 0o660, 0o770)]
+    {
+        let top = tempfile::tempdir().unwrap();
+        let at = |name: &str| top.path().join(name);
+        let set = |name: &str, mode| fs::set_permissions(at(name), Permissions::from_mode(mode)).unwrap();
+        fs::create_dir(at("old")).unwrap();
+        set("old", 0o755);
+        for name in ["replaced", "emptied", "linked"] {
+            fs::write(at(name), "").unwrap();
+            set(name, 0o666);
+        }
+        symlink(at("linked"), at("link")).unwrap();
+        symlink(at("missing"), at("dangling")).unwrap();
+        let _ = chown(top.path(), None, Some(SERVICE));
+        set("", prepared);
+
+        for name in ["new/deep", "old/deep"] {
+            make_dirs(&at(name), Access::Ordinary).unwrap();
+            assert_eq!(mode(&at(name)), of_dir, "{name} in {prepared:o}");
+        }
+        Stream::create(&at("emptied")).unwrap();
+        let written = ["file", "replaced", "link", "dangling", "new/deep/file", "old/file", "old/deep/file"];
+        written.iter().for_each(|name| write(&at(name), b"x").unwrap());
+        for name in written.into_iter().chain(["emptied"]) {
+            let gid = |name| fs::metadata(at(name)).unwrap().gid();
+            assert_eq!(mode(&at(name)), of_file, "{name} in {prepared:o}");
+            assert!(of_file == 0o600 || gid(name) == gid(""), "{name} in {prepared:o}");
+        }
+        NewFile::new(at("key"), Access::Key).put(b"k").unwrap();
+        assert_eq!(mode(&at("key")), 0o600);
     }
 }
 

@@ -124,9 +124,8 @@ impl Staging {
             .clear()
             .and_then(|()| durable::make_dirs(&staging.dir(), Access::Ordinary))
             .map_err(failed)?;
-        // A folder that only its owner may read stays so.
-        if let Ok(found) = staging.target.metadata() {
-            fs::set_permissions(staging.dir(), found.permissions()).map_err(failed)?;
+        if staging.target.exists() {
+            durable::prepare_like(&staging.dir(), &staging.target).map_err(failed)?;
         }
         Ok(staging)
     }
