@@ -67,6 +67,9 @@ impl Form {
 /// The file cannot be read or is too large, or it is large XML that is past a limit in its first part. The rest is not read then.
 pub fn load(path: &Path) -> Result<Vec<u8>, FileError> {
     let failed = |error: io::Error| FileError::from(Cause::Io(error.to_string()));
+    if !path.is_file() {
+        return tercet_base::input::read(path, MAX_FILE_BYTES).map_err(failed);
+    }
     let mut file = File::open(path).map_err(failed)?;
     let size = file.metadata().map_err(failed)?.len();
     if size > MAX_FILE_BYTES {
@@ -77,7 +80,7 @@ pub fn load(path: &Path) -> Result<Vec<u8>, FileError> {
         file.by_ref().take(HEAD_BYTES).read_to_end(&mut bytes).map_err(failed)?;
         check_head(&bytes)?;
     }
-    // A pipe has no size, and a file may grow.
+    // A file may grow.
     file.take(MAX_FILE_BYTES + 1 - bytes.len() as u64).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(Cause::TooLarge.into());

@@ -4,3 +4,4 @@ pub mod clock;
 pub mod durable;
 pub mod duration;
 pub mod hex;
+pub mod input;

@@ -217,6 +217,9 @@ impl Builder {
         }
         self.table.lines.push(line);
         self.table.others.iter_mut().for_each(|others| others.push(line, cells));
+        if self.table.others.take_if(|others| others.is_too_long()).is_some() {
+            self.refuse(line, Cause::LongHeaders);
+        }
         self.table.totals.extend(is_total.then_some(line));
         for (text, &column) in self.table.cells[start..].split(CELL_END).zip(&self.table.present) {
             match self.table.wanted[column].column.kind {

@@ -13,6 +13,8 @@ use super::{amount, date};
 pub(super) const MAX_CELL_BYTES: usize = 1 << 20;
 /// The most cells of a row: the columns of a spreadsheet.
 pub(super) const MAX_CELLS: u32 = 16_384;
+/// The most of them that are not empty.
+pub(super) const MAX_FILLED_CELLS: usize = 1_024;
 /// The largest used cell with its padding, and without. A workbook can name one long text in every row.
 pub(super) const MAX_PADDED_BYTES: usize = 1024;
 const MAX_TEXT_BYTES: usize = 255;
@@ -52,6 +54,11 @@ impl Value<'_> {
             Self::Text(text) => text.len(),
             _ => 0,
         }
+    }
+
+    /// What it takes to look at the cell, in bytes of text.
+    pub(super) fn weight(&self) -> usize {
+        16 + self.len().min(MAX_PADDED_BYTES)
     }
 
     /// What the cell shows. Only the start of a long text.

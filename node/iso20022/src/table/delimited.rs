@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use super::amount::Amount;
 use super::builder::{Builder, value_at};
-use super::cell::{Cell, MAX_CELL_BYTES, MAX_CELLS, Value};
+use super::cell::{Cell, MAX_CELL_BYTES, MAX_CELLS, MAX_FILLED_CELLS, Value};
 use super::column::Kind;
 use super::error::{Cause, Fault, Format, Limit, TableError};
 use super::format::is_binary;
@@ -17,11 +17,17 @@ use crate::text::{decode, line_ends};
 
 /// Each is tried, so the line `sep=;` is just a title.
 const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
+const MAX_LINES: u32 = 10_000_000;
+/// The header begins within so many bytes.
+const MAX_TITLE_BYTES: usize = 4 << 20;
 
 pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<Builder, TableError> {
     let body = decode(file, None, options.encoding).map_err(|error| {
         if is_binary(file) { Format::Binary.into() } else { TableError::Undecodable(error) }
     })?;
+    if body.len() > MAX_LINES as usize && line_ends(body.as_bytes()) > MAX_LINES {
+        return Err(Limit::Lines.at(None));
+    }
     let (mut rows, header) = find_header(&body, wanted)?;
     // Headers are compared without hidden characters, so those of UTF-16 pass.
     if rows.cells.iter().any(|cell| cell.value.shown().contains('\0')) {
@@ -80,6 +86,10 @@ fn find_header<'a>(body: &'a str, wanted: &[Wanted]) -> Result<(Rows<'a>, Header
     // Side by side, so that a wrong separator reads no further than the right one.
     while let Some(at) = (0..readers.len()).min_by_key(|at| readers[*at].next_line) {
         let rows = &mut readers[at];
+        if body.len() - rows.rest.len() > MAX_TITLE_BYTES && !rows.rest.is_empty() {
+            first_error = Some(Limit::TitleBytes.at(None));
+            break;
+        }
         match rows.advance() {
             Ok(true) if rows.line <= LAST_HEADER_LINE => {
                 if let Some(header) = search.try_row(rows.line, &rows.cells)? {
@@ -88,13 +98,18 @@ fn find_header<'a>(body: &'a str, wanted: &[Wanted]) -> Result<(Rows<'a>, Header
                 continue;
             }
             Ok(_) => {}
+            Err(error @ TableError::Limit { limit: Limit::FilledCells, .. }) => {
+                first_error = Some(error);
+                break;
+            }
             Err(error) => first_error = first_error.or(Some(error)),
         }
         readers.remove(at);
     }
     match (search.give_up(), first_error) {
         _ if is_binary(body.as_bytes()) => Err(Format::Binary.into()),
-        (TableError::Empty, Some(error)) => Err(error),
+        (_, Some(error @ TableError::Limit { limit: Limit::FilledCells | Limit::TitleBytes, .. }))
+        | (TableError::Empty, Some(error)) => Err(error),
         (error, _) => Err(error),
     }
 }
@@ -127,6 +142,9 @@ impl<'a> Rows<'a> {
             let text = self.take_cell()?;
             if !text.trim_ascii().is_empty() {
                 self.cells.push(Cell { at: self.width, value: Value::Text(text) });
+            }
+            if self.cells.len() > MAX_FILLED_CELLS {
+                return Err(Limit::FilledCells.at(Some(self.line)));
             }
             self.width += 1;
             match self.rest.as_bytes() {

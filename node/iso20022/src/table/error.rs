@@ -197,7 +197,9 @@ pub enum Limit {
     #[error("the xlsx file unpacks to more than the limit of 256 MiB")]
     UnpackedBytes,
     /// What would take far more memory or time than its bytes suggest.
-    #[error("the xlsx file has more sheets, parts, styles or empty texts than a spreadsheet writes")]
+    #[error(
+        "the xlsx file is past a limit: it has more sheets, parts, styles or empty texts than a spreadsheet writes"
+    )]
     Parts,
     /// One cell.
     #[error("a cell is larger than the limit of 1 MiB")]
@@ -205,6 +207,26 @@ pub enum Limit {
     /// One row.
     #[error("the row has more than the limit of 16,384 cells")]
     Cells,
+    /// The cells of one row that are not empty.
+    #[error("the row has more than the limit of 1,024 filled cells")]
+    FilledCells,
+    /// The lines of a CSV file.
+    #[error("the file has more than the limit of 10,000,000 lines; split it")]
+    Lines,
+    /// What stands above the header of a CSV file.
+    #[error("no header is within the limit of 4 MiB from the file's start")]
+    TitleBytes,
+    /// What a workbook holds for its size.
+    #[error("the xlsx file holds more than the limit for a file of its size: save its table as CSV")]
+    Expansion,
+    /// The sheets of a workbook.
+    #[error("the xlsx file has more than the limit of 1,000 sheets")]
+    Sheets,
+    /// The shared strings of a workbook.
+    #[error(
+        "the xlsx file has more than the limit of 2,000,000 different texts, or 96 MiB of them: save its table as CSV"
+    )]
+    Texts,
 }
 
 impl Limit {
@@ -314,6 +336,10 @@ pub enum Cause {
     AboveHeader,
     #[error("a second table of payments stands beside the first: move it to a sheet of its own")]
     BesideTable,
+    #[error(
+        "the other columns, each cell with its header, are past the limit of 8 times the table's size: shorten the headers"
+    )]
+    LongHeaders,
 }
 
 impl Cause {

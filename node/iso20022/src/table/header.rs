@@ -1,6 +1,7 @@
 //! Finds the header among the first rows, and the place of each column in it.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use tercet_proto::text::spelling::plain_form;
 
@@ -18,6 +19,8 @@ const SHOWN_CELLS: usize = 16;
 #[derive(Debug, Clone)]
 pub(super) struct Wanted {
     pub(super) column: Column,
+    /// Its name and its aliases, each also folded.
+    names: Arc<[(&'static str, String)]>,
     /// Of `--column`.
     header: Option<String>,
     /// Of `--set`, clean.
@@ -27,8 +30,15 @@ pub(super) struct Wanted {
 /// Joins the columns and the flags that name them.
 pub(super) fn wanted(columns: &[Column], options: &Options) -> Result<Vec<Wanted>, TableError> {
     assert!(columns.len() <= MAX_USED_COLUMNS, "a row has room for the caller's columns");
-    let mut wanted: Vec<_> =
-        columns.iter().map(|&column| Wanted { column, header: None, value: None }).collect();
+    let mut wanted: Vec<_> = columns
+        .iter()
+        .map(|&column| Wanted {
+            column,
+            names: names(column).map(|name| (name, folded(name))).collect(),
+            header: None,
+            value: None,
+        })
+        .collect();
     for (flag, pairs, is_value) in [("--column", &options.columns, false), ("--set", &options.values, true)] {
         for (name, text) in pairs {
             let refuse = |problem: String| TableError::Flag { flag, name: name.clone(), problem };
@@ -170,7 +180,6 @@ impl<'a> Search<'a> {
 /// The header by which a column is sought, and the positions that have it. `--column` prefers the exact spelling.
 fn matching<'w>(wanted: &'w Wanted, titles: &[Title<'_>]) -> (&'w str, Vec<u32>) {
     let alike = |header: &str| -> Vec<u32> {
-        let header = folded(header);
         titles
             .iter()
             .filter(|title| !header.is_empty() && title.folded == header)
@@ -180,8 +189,12 @@ fn matching<'w>(wanted: &'w Wanted, titles: &[Title<'_>]) -> (&'w str, Vec<u32>)
     if let Some(header) = &wanted.header {
         let is_exact = |title: &&Title<'_>| cell::trim(&title.text) == header;
         let exact: Vec<_> = titles.iter().filter(is_exact).map(|title| title.at).collect();
-        return (header, if exact.is_empty() { alike(header) } else { exact });
+        return (header, if exact.is_empty() { alike(&folded(header)) } else { exact });
     }
-    let found = names(wanted.column).map(|name| (name, alike(name))).find(|(_, places)| !places.is_empty());
+    let found = wanted
+        .names
+        .iter()
+        .map(|(name, folded)| (*name, alike(folded)))
+        .find(|(_, places)| !places.is_empty());
     found.unwrap_or((wanted.column.name, Vec::new()))
 }

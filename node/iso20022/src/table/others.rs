@@ -1,6 +1,6 @@
 //! The cells of a row that no payment needs, such as the customer's account.
 //!
-//! Invariants: they never refuse a file; every cell has a name of its own.
+//! Invariants: what they say never refuses a file; every cell has a name of its own; they take no more memory than the table allows.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,6 +13,10 @@ use super::header::Header;
 /// Asks for them. No header is taken for it.
 pub(super) const OTHERS: Column = Column::extra("*", Kind::Text);
 
+/// A header is repeated for each cell. So the objects may take so many bytes, and so many more for each byte of the table.
+const FREE_BYTES: usize = 64 << 20;
+const GROWTH: usize = 8;
+
 /// A JSON object for each row that has such cells.
 #[derive(Debug, Clone)]
 pub(super) struct Others {
@@ -22,6 +26,8 @@ pub(super) struct Others {
     text: String,
     /// The line of each object, and where it ends in the text.
     ends: Vec<(u32, usize)>,
+    /// How long the text may be.
+    allowed: usize,
 }
 
 fn push_string(out: &mut String, text: &str) {
@@ -49,12 +55,19 @@ impl Others {
             names: places.into_iter().map(|(title, at)| (at, title.clone())).collect(),
             text: String::new(),
             ends: Vec::new(),
+            allowed: FREE_BYTES,
         }
+    }
+
+    pub(super) fn is_too_long(&self) -> bool {
+        self.text.len() > self.allowed
     }
 
     /// Lines ascend.
     pub(super) fn push(&mut self, line: u32, cells: &[Cell<'_>]) {
         let start = self.text.len();
+        // A short cell counts as a number does.
+        self.allowed += GROWTH * cells.iter().map(|cell| cell.value.len().max(4)).sum::<usize>();
         for cell in cells.iter().filter(|cell| !self.used.contains(&cell.at)) {
             let clean = |kind| {
                 let mut text = String::new();

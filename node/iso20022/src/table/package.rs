@@ -1,6 +1,6 @@
 //! Checks the zip file of a workbook before calamine opens it: that it is one, and what it will take to read.
 //!
-//! Invariant: the unpacked size is counted by unpacking. The sizes that a file declares serve only to refuse it sooner.
+//! Invariant: the limits are checked by the sizes that the file declares, and no part unpacks to more than it declares.
 
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -13,6 +13,14 @@ use super::error::{Format, Limit, TableError};
 /// The largest xlsx file.
 pub const MAX_XLSX_BYTES: usize = 32 << 20;
 const MAX_UNPACKED_BYTES: u64 = 256 << 20;
+/// Spreadsheets pack a sheet to between a fifth and a fortieth. All parts together may exceed this ratio by [`FREE_BYTES`].
+const MAX_RATIO: u64 = 100;
+const FREE_BYTES: u64 = 8 << 20;
+/// calamine keeps all shared strings.
+const MAX_TEXTS: u64 = 2_000_000;
+const MAX_TEXTS_BYTES: u64 = 96 << 20;
+/// It also keeps what the lists of sheets, relationships and styles say.
+pub(super) const MAX_LIST_BYTES: u64 = 32 << 20;
 const MAX_PARTS: usize = 10_000;
 /// calamine keeps a copy of its font's name and its number format for each style. Excel allows 65,490 styles, and 255 characters in each
 /// of these.
@@ -29,11 +37,14 @@ pub(super) fn check(file: &[u8]) -> Result<(), TableError> {
     if zip.len() > MAX_PARTS {
         return Err(Format::Archive.into());
     }
-    let (mut names, mut declared) = (Vec::new(), 0_u64);
+    let (mut names, mut declared, mut packed, mut excess) = (Vec::new(), 0_u64, 0_u64, 0_u64);
     for at in 0..zip.len() {
         let part = zip.by_index_raw(at).map_err(damaged)?;
         names.push(String::from_utf8_lossy(part.name_raw()).to_ascii_lowercase().replace('\\', "/"));
         declared = declared.saturating_add(part.size());
+        packed = packed.saturating_add(part.compressed_size());
+        excess = excess
+            .saturating_add(part.size().saturating_sub(part.compressed_size().saturating_mul(MAX_RATIO)));
     }
     let has = |wanted: &str| names.iter().any(|name| name.trim_start_matches('/') == wanted);
     if has("xl/workbook.bin") || has("mimetype") && has("content.xml") {
@@ -48,15 +59,27 @@ pub(super) fn check(file: &[u8]) -> Result<(), TableError> {
     if declared > MAX_UNPACKED_BYTES {
         return Err(Limit::UnpackedBytes.at(None));
     }
-    let mut left = MAX_UNPACKED_BYTES;
-    for at in 0..zip.len() {
-        // Reading a part to its end also checks its CRC.
-        let size = io::copy(&mut zip.by_index(at).map_err(damaged)?.take(left + 1), &mut io::sink());
-        left = left.checked_sub(size.map_err(damaged)?).ok_or(Limit::UnpackedBytes.at(None))?;
+    if excess > FREE_BYTES || packed > file.len() as u64 {
+        return Err(Limit::Expansion.at(None));
     }
     for (at, name) in names.iter().enumerate() {
-        if name.ends_with("styles.xml") || name.ends_with("sharedstrings.xml") {
-            check_lists(BufReader::new(zip.by_index(at).map_err(damaged)?))?;
+        let part = zip.by_index(at).map_err(damaged)?;
+        let (size, is_texts, is_styles) =
+            (part.size(), name.ends_with("sharedstrings.xml"), name.ends_with("styles.xml"));
+        if is_texts && size > MAX_TEXTS_BYTES {
+            return Err(Limit::Texts.at(None));
+        }
+        if (is_styles || name.ends_with("theme1.xml")) && size > MAX_LIST_BYTES {
+            return Err(Limit::Parts.at(None));
+        }
+        // Reading a part to its end also checks its CRC.
+        let mut part = part.take(size + 1);
+        if is_texts || is_styles {
+            check_lists(BufReader::new(&mut part))?;
+        }
+        io::copy(&mut part, &mut io::sink()).map_err(damaged)?;
+        if part.limit() == 0 {
+            return Err(damaged("a part is larger than it declares"));
         }
     }
     Ok(())
@@ -83,6 +106,9 @@ fn check_lists(part: impl BufRead) -> Result<(), TableError> {
             Event::DocType(_) => return Err(damaged("it has a DOCTYPE")),
             Event::Eof => return Ok(()),
             _ => {}
+        }
+        if texts > MAX_TEXTS {
+            return Err(Limit::Texts.at(None));
         }
         // `<si><t>a</t></si>` is the shortest text that is not empty.
         if texts > 100_000 + reader.buffer_position() / 16

@@ -2,7 +2,7 @@
 //!
 //! Parts and rows are found as calamine finds them, so that both speak of the same.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{BufReader, Cursor};
 use std::ops::RangeInclusive;
 
@@ -10,8 +10,10 @@ use quick_xml::XmlVersion;
 use quick_xml::events::{BytesStart, Event};
 use zip::ZipArchive;
 
-use super::error::TableError;
-use super::package::damaged;
+use super::error::{Limit, TableError};
+use super::package::{MAX_LIST_BYTES, damaged};
+
+const MAX_SHEETS: usize = 1_000;
 
 /// The parts of a workbook that [`super::package::check`] has passed.
 pub(super) struct Parts<'a> {
@@ -67,7 +69,7 @@ impl<'a> Parts<'a> {
         let mut parts =
             Self { zip, indices, sheets: HashMap::new(), awaits_calculation: false, is_manual: false };
         let mut book = String::new();
-        parts.for_each_tag("_rels/.rels", |_, tag| {
+        parts.for_each_listed("_rels/.rels", |_, tag| {
             if attribute(tag, "Type").is_some_and(|kind| kind.ends_with("/relationships/officeDocument")) {
                 book = attribute(tag, "Target").unwrap_or_default();
             }
@@ -75,24 +77,36 @@ impl<'a> Parts<'a> {
         let (folder, name) = book.split_at(book.rfind('/').map_or(0, |at| at + 1));
         let name = if name.is_empty() { "workbook.xml" } else { name };
         let mut targets = HashMap::new();
-        parts.for_each_tag(&format!("{folder}_rels/{name}.rels"), |_, tag| {
+        parts.for_each_listed(&format!("{folder}_rels/{name}.rels"), |_, tag| {
             targets.extend(attribute(tag, "Id").zip(attribute(tag, "Target")));
         })?;
         let (mut sheets, mut awaits_calculation, mut is_manual) = (HashMap::new(), false, false);
-        parts.for_each_tag(&format!("{folder}{name}"), |element, tag| {
+        let (mut count, mut seen, mut is_shared) = (0, HashSet::new(), false);
+        parts.for_each_listed(&format!("{folder}{name}"), |element, tag| {
+            count += usize::from(element == "sheet");
             if element == "calcPr" {
                 is_manual = attribute(tag, "calcMode").is_some_and(|mode| mode == "manual")
                     && flag(tag, "calcOnSave") == Some(false)
                     || flag(tag, "calcCompleted") == Some(false);
                 awaits_calculation = is_manual || flag(tag, "fullCalcOnLoad") == Some(true);
             } else if element == "sheet"
+                && count <= MAX_SHEETS
                 && let Some(target) = attribute(tag, "id").and_then(|id| targets.get(&id))
             {
                 let folder = if target.starts_with('/') { "" } else { folder };
                 let name = attribute(tag, "name").unwrap_or_default();
+                is_shared |=
+                    !seen.insert(part_name(&format!("{folder}{target}"))) || sheets.contains_key(&name);
                 sheets.entry(name).or_insert_with(|| format!("{folder}{target}"));
             }
         })?;
+        if count > MAX_SHEETS {
+            return Err(Limit::Sheets.at(None));
+        }
+        // A part that several sheets name would be read for each of them.
+        if is_shared {
+            return Err(Limit::Parts.at(None));
+        }
         Ok(Self { sheets, awaits_calculation, is_manual, ..parts })
     }
 
@@ -123,6 +137,20 @@ impl<'a> Parts<'a> {
         })?;
         layout.hidden_rows.sort_unstable();
         Ok(layout)
+    }
+
+    /// Like [`Parts::for_each_tag`], for a part that calamine keeps in memory.
+    fn for_each_listed(
+        &mut self,
+        part: &str,
+        take: impl FnMut(&str, &BytesStart<'_>),
+    ) -> Result<(), TableError> {
+        if let Some(at) = self.indices.get(&part_name(part))
+            && self.zip.by_index_raw(*at).map_err(damaged)?.size() > MAX_LIST_BYTES
+        {
+            return Err(Limit::Parts.at(None));
+        }
+        self.for_each_tag(part, take)
     }
 
     /// Hands over the local name and the tag of each element of a part.

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use super::builder::Builder;
 use super::cell::trim;
-use super::error::TableError;
+use super::error::{Limit, TableError};
 use super::header::{Header, LAST_HEADER_LINE, Search, Wanted};
 use super::options::Options;
 use super::probe::Probe;
@@ -23,7 +23,7 @@ struct Top {
 
 pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<Builder, TableError> {
     let mut book = Workbook::open(file)?;
-    let sheets = book.sheets()?;
+    let sheets = book.sheets();
     let asked = options.sheet.as_deref().map(|name| named(&sheets, name)).transpose()?;
     let (mut search, mut tops) = (Search::new(wanted), Vec::new());
     for (at, sheet) in sheets.iter().enumerate() {
@@ -64,6 +64,7 @@ pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<
             false if at == chosen => {}
             false => match holds_payments(&mut book, sheet, &mut probe) {
                 Ok(holds) => holding.extend(holds.then_some(at)),
+                Err(error @ TableError::Limit { limit: Limit::Expansion, .. }) => return Err(error),
                 Err(_) => builder.warn(Warning::UnreadableSheet(sheet.name.clone())),
             },
         }

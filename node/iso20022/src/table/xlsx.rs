@@ -6,13 +6,16 @@ use std::ops::ControlFlow;
 
 use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx, XlsxFormulaMetadata};
 
-use super::cell::{Cell, MAX_CELL_BYTES, MAX_CELLS, MAX_PADDED_BYTES, Value, trim};
+use super::cell::{Cell, MAX_CELL_BYTES, MAX_CELLS, MAX_FILLED_CELLS, MAX_PADDED_BYTES, Value, trim};
 use super::date::Epoch;
 use super::error::{Limit, TableError};
 use super::package::{self, damaged};
 use super::parts::{Layout, Parts};
 
-const MAX_SHEETS: usize = 1_000;
+/// The [weight](Value::weight) of the cells that all passes may look at, and how much more for each byte of the file. A cell can name a
+/// long text in a few bits.
+const FREE_WEIGHT: usize = 16 << 20;
+const WEIGHT_PER_BYTE: usize = 64;
 
 /// The row and column of a cell whose format fills it with zeros, and to how many digits.
 type Padded = ((u32, u32), u8);
@@ -20,6 +23,7 @@ type Padded = ((u32, u32), u8);
 pub(super) struct Workbook<'a> {
     cells: Xlsx<Cursor<&'a [u8]>>,
     parts: Parts<'a>,
+    weight_left: usize,
     /// The lines and positions of the results that the writer has left to be calculated again, in the sheet whose details were given.
     pub(super) stale: Vec<(u32, u32)>,
 }
@@ -39,9 +43,11 @@ pub(super) struct Details {
 impl<'a> Workbook<'a> {
     pub(super) fn open(file: &'a [u8]) -> Result<Self, TableError> {
         package::check(file)?;
+        let parts = Parts::open(file)?;
         Ok(Self {
             cells: Xlsx::new(Cursor::new(file)).map_err(damaged)?,
-            parts: Parts::open(file)?,
+            parts,
+            weight_left: FREE_WEIGHT + WEIGHT_PER_BYTE * file.len(),
             stale: Vec::new(),
         })
     }
@@ -51,15 +57,10 @@ impl<'a> Workbook<'a> {
     }
 
     /// The worksheets, with the hidden ones.
-    pub(super) fn sheets(&self) -> Result<Vec<Sheet>, TableError> {
+    pub(super) fn sheets(&self) -> Vec<Sheet> {
         let all = self.cells.sheets_metadata().iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
-        let all: Vec<_> = all
-            .map(|sheet| Sheet {
-                name: sheet.name.clone(),
-                is_hidden: sheet.visible != SheetVisible::Visible,
-            })
-            .collect();
-        if all.len() > MAX_SHEETS { Err(Limit::Parts.at(None)) } else { Ok(all) }
+        all.map(|sheet| Sheet { name: sheet.name.clone(), is_hidden: sheet.visible != SheetVisible::Visible })
+            .collect()
     }
 
     pub(super) fn details(&mut self, sheet: &Sheet) -> Result<Details, TableError> {
@@ -141,9 +142,14 @@ impl<'a> Workbook<'a> {
             if at >= MAX_CELLS {
                 return Err(Limit::Cells.at(Some(line)));
             }
+            self.weight_left =
+                self.weight_left.checked_sub(value.weight()).ok_or(Limit::Expansion.at(None))?;
             if !matches!(&value, Value::Text(text) if text.len() <= MAX_PADDED_BYTES && trim(text).is_empty())
             {
                 cells.push(Cell { at, value });
+            }
+            if cells.len() > MAX_FILLED_CELLS {
+                return Err(Limit::FilledCells.at(Some(line)));
             }
         }
         if !cells.is_empty() {

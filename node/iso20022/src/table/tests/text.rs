@@ -210,6 +210,14 @@ fn what_is_no_table_or_past_a_limit_is_refused() {
         assert_eq!(refusal(empty), TableError::Empty);
     }
     assert_eq!(refusal(vec![0; MAX_CSV_BYTES + 1]), Limit::CsvBytes.at(None));
+    assert_eq!(refusal(format!("{CLEAN}{}", "x,".repeat(1_025))), Limit::FilledCells.at(Some(4)));
+    assert_eq!(refusal(format!("{}\n{CLEAN}", "x,".repeat(1_025))), Limit::FilledCells.at(Some(1)));
+    assert_eq!(rows(format!("{}\n{CLEAN}", "x,".repeat(1_024))), ROWS);
+    assert_eq!(
+        refusal(format!("{}{CLEAN}", ("x".repeat(1 << 19) + "\n").repeat(8))),
+        Limit::TitleBytes.at(None)
+    );
+    assert_eq!(refusal(format!("{CLEAN}{}", "\n".repeat(10_000_000))), Limit::Lines.at(None));
     assert_eq!(refusal(format!("{CLEAN}{}", ",".repeat(16_384))), Limit::Cells.at(Some(4)));
     assert_eq!(refusal(format!("{CLEAN}{}", "x".repeat((1 << 20) + 1))), Limit::CellBytes.at(Some(4)));
 }

@@ -145,6 +145,32 @@ fn other_and_damaged_zip_files_are_refused() {
 }
 
 #[test]
+fn a_workbook_that_is_far_more_than_its_bytes_is_refused() {
+    let (clean, text) = (sheet(CLEAN), format!("<sst><si><t>{}</t></si></sst>", "x".repeat(1_000)));
+    let names: Vec<_> = (0..1_001).map(|number| format!(r#"name="{number}""#)).collect();
+    let sheets: Vec<_> = names.iter().map(|name| (name.as_str(), "")).collect();
+    assert_eq!(refusal(zipped(&parts("", &sheets))), Limit::Sheets.at(None));
+
+    let mut shared = parts("", &[(r#"name="A""#, &clean), (r#"name="B""#, "")]);
+    let relations = &mut shared.iter_mut().find(|part| part.0.ends_with("workbook.xml.rels")).unwrap().1;
+    *relations = String::from_utf8_lossy(relations).replace("1.xml", "0.xml").into_bytes();
+    assert_eq!(refusal(zipped(&shared)), Limit::Parts.at(None));
+
+    let wide = sheet(&format!("{CLEAN}{}", "~1,".repeat(1_025)));
+    assert_eq!(refusal(zipped(&parts("", &[(r#"name="A""#, &wide)]))), Limit::FilledCells.at(Some(4)));
+
+    // Each cell names one long text.
+    let long = format!("<row>{}</row>", r#"<c t="s"><v>0</v></c>"#.repeat(1_000)).repeat(30);
+    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, bytes) in parts("", &[(r#"name="A""#, &long)]) {
+        let bytes = if name.ends_with("sharedStrings.xml") { text.as_bytes() } else { &bytes };
+        zip.start_file(name, SimpleFileOptions::default()).unwrap();
+        zip.write_all(bytes).unwrap();
+    }
+    assert_eq!(refusal(zip.finish().unwrap().into_inner()), Limit::Expansion.at(None));
+}
+
+#[test]
 fn lists_that_would_fill_the_memory_are_refused() {
     let format = format!(r#"<numFmt numFmtId="164" formatCode="{}"/>"#, "0".repeat(100_000));
     for (name, text) in [
