@@ -73,6 +73,7 @@ def sums(node: Any, dir: Path) -> None:
     changed = min(lake.glob("postings/*/*.parquet"), key=lambda path: -path.stat().st_size)
     flip_bit(changed, 9)
     assert changed.name in journal.tercet("export", "--out", "lake", "--verify", code=5)[1]
+    assert changed.name in journal.tercet("export", "--out", "lake", code=5)[1]
     changed.unlink()
     assert changed.name in journal.tercet("export", "--out", "lake", code=5)[1]
     journal.tercet("export", "--out", ".", code=2)

@@ -5,10 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access, NewFile};
+use tercet_base::input;
 use tercet_proto::canonical::{BusinessDate, Hash, Sha256, check_journal_name};
 
 use crate::error::{ExportError, at};
@@ -62,7 +64,7 @@ fn foreign(path: &Path, why: impl Into<String>) -> ExportError {
 /// The manifest in a folder, which must be of this cluster.
 fn read_manifest(dir: &Path, cluster_id: &str) -> Result<Option<Manifest>, ExportError> {
     let path = dir.join(MANIFEST);
-    let bytes = match fs::read(&path) {
+    let bytes = match input::read(&path, input::LARGE) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             return Ok(None);
         }
@@ -170,9 +172,12 @@ impl Folder {
         Ok(())
     }
 
-    /// Checks that every listed file is there with its length, and with `by_content` with its SHA-256.
-    pub(crate) fn check(&self, manifest: &Manifest, by_content: bool) -> Result<(), ExportError> {
-        for file in &manifest.files {
+    /// Checks that every listed file is there with its length, and that all of them or a [`share`] have their SHA-256.
+    pub(crate) fn check(&self, manifest: &Manifest, is_whole: bool) -> Result<(), ExportError> {
+        let sizes: Vec<_> = manifest.files.iter().map(|file| file.bytes).collect();
+        let drawn = share(&sizes, RandomState::new().hash_one(()));
+        for (index, file) in manifest.files.iter().enumerate() {
+            let by_content = is_whole || drawn.contains(&index);
             let path = self.dir.join(&file.path);
             let why = match fs::metadata(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -215,6 +220,21 @@ impl Folder {
     }
 }
 
+/// The files whose content an ordinary run checks: from a random one on, 256 MiB, or a tenth of the files if that is more.
+fn share(sizes: &[u64], random: u64) -> BTreeSet<usize> {
+    const BYTES: u64 = 256 << 20;
+    let first = usize::try_from(random % sizes.len().max(1) as u64).unwrap_or(0);
+    let (mut drawn, mut bytes) = (BTreeSet::new(), 0_u64);
+    for index in (first..sizes.len()).chain(0..first) {
+        if bytes >= BYTES && drawn.len() >= sizes.len().div_ceil(10) {
+            break;
+        }
+        drawn.insert(index);
+        bytes = bytes.saturating_add(sizes[index]);
+    }
+    drawn
+}
+
 fn sha256_of(path: &Path) -> io::Result<Hash> {
     let (mut file, mut hash, mut buffer) = (File::open(path)?, Sha256::default(), vec![0; 1 << 20]);
     loop {
@@ -232,6 +252,14 @@ mod tests {
 
     fn open(out: &Path, cluster: &str, journal: &str) -> Result<(Folder, Manifest), ExportError> {
         Folder::open(out, Manifest::new(cluster, journal, Cursor { seq: 0, chain_hash: [0; 32] }))
+    }
+
+    #[test]
+    fn a_run_checks_a_small_export_whole_and_a_tenth_of_a_large_one() {
+        assert_eq!(share(&[], 7), BTreeSet::new());
+        assert_eq!(share(&[1 << 20; 256], 7).len(), 256);
+        assert_eq!(share(&[100 << 20; 5], 9), [4, 0, 1].into());
+        assert_eq!(share(&[1 << 30; 20], 7), [7, 8].into());
     }
 
     fn put(path: &Path) {

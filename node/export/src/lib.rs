@@ -50,7 +50,7 @@ pub struct Request {
     pub out: PathBuf,
     /// Whether files of a history that a takeover has given up are moved aside.
     pub after_takeover: bool,
-    /// Whether the files of earlier runs are compared with their SHA-256.
+    /// Whether all files of earlier runs are compared with their SHA-256, and not only a share.
     pub verify: bool,
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct ExportArgs {
     /// Moves files with entries that a takeover has given up to _void/EPOCH/, and exports again from there
     #[arg(long)]
     after_takeover: bool,
-    /// First compares the files of earlier runs with their SHA-256 in the manifest
+    /// First compares all files of earlier runs with their SHA-256 in the manifest, and not only a share
     #[arg(long)]
     verify: bool,
     #[command(flatten)]
