@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
 
-DEBIT, CREDIT, REVERSAL, HOLD, POST, SETTLEMENT, DAY_SEAL, AMENDMENT = 1, 2, 4, 6, 7, 11, 14, 15
-RETRACTED = 3
+DEBIT, CREDIT, REVERSAL, HOLD, POST, SETTLEMENT, DAY_SEAL, AMENDMENT, RETRACTED = 1, 2, 4, 6, 7, 11, 14, 15, 3
 KINDS = {1: "PAYMENT", 2: "ADJUSTMENT", 4: "REVERSAL", 7: "POST", 11: "SETTLEMENT"}
 MESSAGE, INSTRUCTION, END_TO_END, TRANSACTION, CLEARING_SYSTEM, UETR = range(1, 7)
 ISO_4217 = {  # Currencies by their decimals.
@@ -279,6 +278,7 @@ def read_json(path: Path) -> Any:
     def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         check(len(dict(pairs)) == len(pairs), f"{path} has a name twice")
         return dict(pairs)
+    check(path.stat().st_size <= 64 << 20 and not path.is_char_device(), f"{path} is larger than the limit of 64 MiB")
     return json.loads(path.read_bytes(), object_pairs_hook=unique)
 
 def is_same(found: object, due: object) -> bool:

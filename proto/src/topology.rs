@@ -24,6 +24,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tercet_base::input;
 
 use crate::text::spelling::explain_toml;
 
@@ -344,7 +345,7 @@ impl TopologyError {
 impl Topology {
     /// Reads, parses and validates a file.
     pub fn load(path: &Path) -> Result<Self, TopologyError> {
-        let text = std::fs::read_to_string(path)
+        let text = input::read_text(path, input::SMALL)
             .map_err(|source| TopologyError::Read { path: path.to_owned(), source })?;
         Self::parse(&text)
     }

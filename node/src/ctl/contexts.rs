@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tercet_base::input;
 use tercet_cli::exit::Failure;
 use toml::Spanned;
 
@@ -67,7 +68,7 @@ impl Config {
 
     /// Reads the file. None: there is none.
     pub(super) fn read(path: &Path) -> Result<Option<Self>, Failure> {
-        match std::fs::read_to_string(path) {
+        match input::read_text(path, input::SMALL) {
             Ok(text) => Self::parse(path, text).map(Some),
             // The home of another user, as after `sudo -E`, may be closed: then nothing says that there is a file.
             Err(error) if error.kind() == io::ErrorKind::NotFound || !path.exists() => Ok(None),

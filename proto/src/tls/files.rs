@@ -18,6 +18,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
+use tercet_base::input;
 use tokio::sync::watch;
 
 use super::chain::{self, Expiry, Link};
@@ -284,7 +285,8 @@ struct Files {
 impl Files {
     fn read(dir: &Path) -> Result<Self, TlsError> {
         let fault = |file: &str, error: io::Error| TlsError { file: dir.join(file), why: error.to_string() };
-        let read = |file: &str| std::fs::read(dir.join(file)).map_err(|error| fault(file, error));
+        let read =
+            |file: &str| input::read(&dir.join(file), input::SMALL).map_err(|error| fault(file, error));
         let mode = std::fs::metadata(dir.join(KEY)).map_err(|error| fault(KEY, error))?.permissions().mode();
         let forbidden = if is_kubernetes_secret(&dir.join(KEY)) { 0o003 } else { 0o007 };
         if mode & forbidden != 0 {

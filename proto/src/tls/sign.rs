@@ -9,6 +9,7 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier as _;
+use tercet_base::input;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 
 use super::files::{CERT, KEY, Loaded, Port, TlsError};
@@ -25,7 +26,8 @@ const SCHEMES: [SignatureScheme; 5] = [
 ];
 
 fn read(dir: &Path, file: &str) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(dir.join(file)).map_err(|error| TlsError { file: dir.join(file), why: error.to_string() })
+    input::read(&dir.join(file), input::SMALL)
+        .map_err(|error| TlsError { file: dir.join(file), why: error.to_string() })
 }
 
 /// The certificate in a directory, then the intermediate ones.

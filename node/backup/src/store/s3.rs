@@ -20,6 +20,7 @@ use object_store::{
     BackoffConfig, Certificate, ClientConfigKey, ClientOptions, GetOptions, ListResult, ObjectStore as _,
     ObjectStoreExt as _, PutMode, RetryConfig,
 };
+use tercet_base::input;
 use tokio::runtime::Runtime;
 
 use super::vendors::{self, Address, Wish};
@@ -59,7 +60,7 @@ fn describe(error: &object_store::Error) -> String {
 fn trust(bundle: Option<&str>) -> Result<ClientOptions> {
     let Some(path) = bundle else { return Ok(ClientOptions::new()) };
     let wrong = |why: String| BackupError::Input(format!("AWS_CA_BUNDLE: {path}: {why}"));
-    let pem = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+    let pem = input::read(path.as_ref(), input::MEDIUM).map_err(|error| wrong(error.to_string()))?;
     let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
     let roots = Certificate::from_pem_bundle(pem).map_err(|error| wrong(describe(&error)))?;
     if roots.is_empty() {

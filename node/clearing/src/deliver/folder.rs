@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tercet_base::durable::{self, Access, NewFile, OFlags};
+use tercet_base::input;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 use tokio::time::Instant;
@@ -134,7 +135,7 @@ impl Folder {
         let damaged = |why: &dyn std::fmt::Display| {
             Failure::new(FailureKind::Verification, format!("{}: {why}", path.display()))
         };
-        let state = match fs::read(&path) {
+        let state = match input::read(&path, input::LARGE) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| damaged(&error))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 ensure_unused(root)?;

@@ -13,6 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access};
+use tercet_base::input;
 
 use crate::failure::{Failure, FailureKind};
 
@@ -62,12 +63,18 @@ impl Source {
         })
     }
 
+    /// Whether this is what a path holds. A bank may have put anything there.
+    fn is_at(&self, to: &Path) -> Result<bool, Failure> {
+        let (own, found) = (fs::read(&self.path).map_err(at(&self.path))?, fs::metadata(to).map_err(at(to))?);
+        Ok(found.is_file()
+            && found.len() == own.len() as u64
+            && input::read(to, found.len()).map_err(at(to))? == own)
+    }
+
     fn place(&self, dir: &Path) -> Result<(), Failure> {
         let to = dir.join(&self.name);
         // After a power cut, a file may have both names.
-        if to.symlink_metadata().is_ok()
-            && fs::read(&to).map_err(at(&to))? != fs::read(&self.path).map_err(at(&self.path))?
-        {
+        if to.symlink_metadata().is_ok() && !self.is_at(&to)? {
             let why = format!(
                 "{} is there already, with other content: is .deliver older than the deliveries?",
                 to.display()

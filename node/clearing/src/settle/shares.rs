@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use tercet_base::input;
 use tercet_iso20022::table::{
     self, Cause, Column, DecimalMark, Fault, Kind, Options, Table, TableError, Warning,
 };
@@ -99,7 +100,13 @@ pub(super) fn shares(
     options: &Options,
 ) -> Result<(Weights, Vec<String>), Failure> {
     let in_file = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
-    let bytes = std::fs::read(path).map_err(|error| Failure::failed(in_file(&error)))?;
+    let bytes = input::read(path, input::MEDIUM).map_err(|error| {
+        if input::is_too_large(&error) {
+            Failure::input(in_file(&error))
+        } else {
+            Failure::failed(in_file(&error))
+        }
+    })?;
     let (rows, warnings) = read(&bytes, options).map_err(|why| Failure::input(in_file(&why)))?;
     let (banks, mut shares) =
         (books.banks.values().map(participant_of).collect::<BTreeSet<_>>(), Weights::new());

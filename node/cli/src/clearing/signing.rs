@@ -14,6 +14,7 @@ use std::process::{Command, Stdio};
 
 use clap::Args;
 use tercet_base::durable::{Access, NewFile};
+use tercet_base::input;
 use tercet_proto::canonical::Sha256;
 use tercet_proto::tls::{CERT, certificates_in, is_signed_by, sign};
 
@@ -79,7 +80,9 @@ impl Certificate {
     fn read(path: &Path) -> Result<Self, Failure> {
         const END: &str = "-----END CERTIFICATE-----";
         let refused = |why: &dyn std::fmt::Display| Failure::input(format!("{}: {why}", path.display()));
-        let text = String::from_utf8_lossy(&fs::read(path).map_err(|error| refused(&error))?).into_owned();
+        let text =
+            String::from_utf8_lossy(&input::read(path, input::SMALL).map_err(|error| refused(&error))?)
+                .into_owned();
         let blocks = text.split_inclusive(END).filter(|part| part.ends_with(END));
         let pem: String = blocks
             .filter_map(|part| Some([&part[part.rfind("-----BEGIN CERTIFICATE-----")?..], "\n"]))
@@ -183,12 +186,13 @@ impl Signer {
             text.extend([&hash_of(&dir.join(file))?, "  ", file, "\n"]);
         }
         let path = |ending| lists.join(format!("{name}{ending}"));
-        let has =
-            |ending, content: &str| fs::read(path(ending)).is_ok_and(|found| found == content.as_bytes());
+        let has = |ending, content: &str| {
+            input::read(&path(ending), input::LARGE).is_ok_and(|found| found == content.as_bytes())
+        };
         let is_kept = |it: &Certificate| {
             let is_valid =
                 |signature: Vec<u8>| !it.is_sm2() && is_signed_by(&it.der, text.as_bytes(), &signature);
-            has(CERTIFICATES, &it.pem) && fs::read(path(SIGNATURE)).is_ok_and(is_valid)
+            has(CERTIFICATES, &it.pem) && input::read(&path(SIGNATURE), input::SMALL).is_ok_and(is_valid)
         };
         if has(LIST, &text) && self.certificate.as_ref().is_some_and(is_kept) {
             return Ok(());
@@ -274,8 +278,8 @@ impl Trust {
     /// The subject of a list that is signed, and its hashes by file.
     fn list(&self, lists: &Path, name: &str) -> Result<(String, BTreeMap<String, String>), Failure> {
         let [list, signature] = [LIST, SIGNATURE].map(|ending| lists.join(format!("{name}{ending}")));
-        let read = |path: &Path| fs::read(path).map_err(|error| wrong(path, error));
-        let (text, bytes) = (read(&list)?, read(&signature)?);
+        let read = |path: &Path, limit| input::read(path, limit).map_err(|error| wrong(path, error));
+        let (text, bytes) = (read(&list, input::LARGE)?, read(&signature, input::SMALL)?);
         let is_signed = match &self.command {
             Some(command) => run(command, &text, Some(&signature))?.is_some(),
             None => self.certificates.iter().any(|it| is_signed_by(&it.der, &text, &bytes)),

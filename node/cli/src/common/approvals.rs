@@ -9,6 +9,7 @@ use clap::Args;
 use prost::Message;
 use std::path::{Path, PathBuf};
 use tercet_base::durable::{Access, NewFile};
+use tercet_base::input;
 use tercet_ledger::approval::{Asked, Call, DONE, LASTS};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json;
@@ -160,7 +161,7 @@ pub(crate) fn wrong(path: &Path, why: &dyn std::fmt::Display) -> Failure {
 }
 
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(path).map_err(|error| wrong(path, &error))
+    input::read_text(path, input::SMALL).map_err(|error| wrong(path, &error))
 }
 
 /// Whom the certificate in a directory is for.

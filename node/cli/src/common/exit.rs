@@ -125,6 +125,12 @@ impl Failure {
         Self::new(Exit::Input, message)
     }
 
+    /// An input that cannot be read. One that is past its limit is a wrong input.
+    pub(crate) fn unreadable(path: &std::path::Path, error: &std::io::Error) -> Self {
+        let message = format!("{}: {error}", path.display());
+        if tercet_base::input::is_too_large(error) { Self::input(message) } else { Self::failed(message) }
+    }
+
     /// Prefixes the message with the operation that failed.
     pub fn while_doing(mut self, what: impl fmt::Display) -> Self {
         self.message = format!("{what}: {}", self.message);
@@ -152,7 +158,9 @@ impl From<std::io::Error> for Failure {
 impl From<TopologyError> for Failure {
     fn from(error: TopologyError) -> Self {
         match error {
-            TopologyError::Read { .. } => Self::failed(error.to_string()),
+            TopologyError::Read { ref source, .. } if !tercet_base::input::is_too_large(source) => {
+                Self::failed(error.to_string())
+            }
             _ => Self::input(error.to_string()),
         }
     }

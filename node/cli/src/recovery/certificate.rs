@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
+use tercet_base::input;
 use tercet_clearing::overrides::Doubt;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
@@ -311,7 +312,7 @@ fn degradation(contact: &Contact) -> (&'static str, String, &'static str) {
 /// Reads a certificate and its takeover record.
 fn read(file: &Path) -> Result<(Certificate, Record), Failure> {
     let fault = |what: &dyn std::fmt::Display| Failure::input(format!("{}: {what}", file.display()));
-    let text = std::fs::read_to_string(file).map_err(|error| fault(&error))?;
+    let text = input::read_text(file, input::MEDIUM).map_err(|error| fault(&error))?;
     let kept: Certificate =
         serde_json::from_str(&text).map_err(|error| fault(&format!("no certificate: {error}")))?;
     let bytes = unhex(&kept.record).unwrap_or_default();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tercet_base::input;
 use tercet_clearing::Notice;
 use tercet_health::Safety;
 use tercet_proto::client::Client;
@@ -107,7 +108,7 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
             print(toml.trim_end())
         }
         AccessCommand::Apply(args) => {
-            let toml = std::fs::read_to_string(&args.file)
+            let toml = input::read_text(&args.file, input::SMALL)
                 .map_err(|error| Failure::input(format!("{}: {error}", args.file.display())))?;
             // Nobody should sign a table that will be refused.
             let table = Table::parse(&toml)

@@ -3,12 +3,13 @@
 //! Invariant: entries that are missing, changed or replaced are never reported as sound; an operation without an outcome is reported as unknown.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::StreamExt;
 use serde_json::{Map, Value, json};
+use tercet_base::input;
 use tercet_proto::tls::is_signed_by;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
@@ -193,9 +194,9 @@ fn read_anchors(files: &[PathBuf]) -> Result<BTreeMap<u64, String>, Failure> {
 }
 
 /// Reads an anchor: the seq, and the chain hash there.
-fn anchor(file: &PathBuf) -> Result<(u64, String), Failure> {
+fn anchor(file: &Path) -> Result<(u64, String), Failure> {
     let wrong = |why: String| Failure::input(format!("{}: {why}", file.display()));
-    let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+    let text = input::read_text(file, input::SMALL).map_err(|error| wrong(error.to_string()))?;
     let value: Value = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     match (value["journal"].as_str(), value["seq"].as_u64(), value["chain_hash"].as_str()) {
         (Some(JOURNAL), Some(seq), Some(hash)) => Ok((seq, hash.to_owned())),

@@ -14,6 +14,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use tercet_base::input;
 use tercet_clearing::Notice;
 use tercet_proto::tls::issue::{Authorities, Request, Signed, Written, files, write_client, write_node};
 use tercet_proto::tls::{KEY, Name, Who};
@@ -253,7 +254,7 @@ fn csr(args: CsrArgs) -> Result<(), Failure> {
 
 fn sign(args: &SignArgs) -> Result<(), Failure> {
     let authorities = Authorities::read(&args.signing.ca)?;
-    let file = std::fs::read(&args.request)
+    let file = input::read(&args.request, input::SMALL)
         .map_err(|error| Failure::input(format!("{}: {error}", args.request.display())))?;
     let Signed { pem, name, hosts, until, flaw, .. } =
         authorities.sign_file(&file, |who| args.signing.valid(who))?;

@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use tercet_base::durable::{self, Access, NewFile};
+use tercet_base::input;
 
 use super::IssueError;
 
@@ -15,7 +16,8 @@ fn failed(path: &Path, error: &std::io::Error) -> IssueError {
 
 /// Reads a file that the user has named.
 pub fn read(path: &Path) -> Result<String, IssueError> {
-    std::fs::read_to_string(path).map_err(|error| IssueError::Input(format!("{}: {error}", path.display())))
+    input::read_text(path, input::SMALL)
+        .map_err(|error| IssueError::Input(format!("{}: {error}", path.display())))
 }
 
 /// Makes a directory that only its owner can use, and those above it.

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 
+use tercet_base::input;
 use tercet_iso20022::write::xml::{MAX_AMOUNT, amount_fits};
 use tercet_proto::canonical::{
     BodyView, CreationRecord, CurrencySpec, DayRecord, DayRow, Hash, Reader, SealView, chain, merkle, sha256,
@@ -68,12 +69,13 @@ pub(super) struct Day {
 }
 
 fn read(dir: &Path, name: &str, most: u64) -> Result<Vec<u8>, PackError> {
-    let mut bytes = Vec::new();
-    let read =
-        File::open(dir.join(name)).and_then(|file| file.take(most.saturating_add(1)).read_to_end(&mut bytes));
-    read.map_err(|error| PackError::of_io(name, error))?;
-    ensure(bytes.len() as u64 <= most, name, "it is too long")?;
-    Ok(bytes)
+    input::read(&dir.join(name), most).map_err(|error| {
+        if input::is_too_large(&error) {
+            PackError::wrong(name, format!("it is too long: {error}"))
+        } else {
+            PackError::of_io(name, error)
+        }
+    })
 }
 
 /// The day record of a pack.
@@ -83,9 +85,14 @@ pub(super) fn read_record(dir: &Path) -> Result<DayRecord, PackError> {
 
 /// Refuses a pack of an unknown version. This comes first, because any other check might take such a pack for a forged one.
 fn check_version(dir: &Path) -> Result<(), PackError> {
-    let summary: serde_json::Value = serde_json::from_slice(&read(dir, SUMMARY, MAX_SMALL_BYTES)?)
+    #[derive(serde::Deserialize)]
+    struct Summary {
+        #[serde(default)]
+        pack_version: serde_json::Value,
+    }
+    let summary: Summary = serde_json::from_slice(&read(dir, SUMMARY, MAX_SMALL_BYTES)?)
         .map_err(|error| PackError::wrong(SUMMARY, error))?;
-    let version = &summary["pack_version"];
+    let version = &summary.pack_version;
     let why = format!(
         "the pack has version {version}; this program reads {VERSION} to {VERSION_WITH_SEQS}. Nothing was checked: a later version needs the \
          verifier of a later release"

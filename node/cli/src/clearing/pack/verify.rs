@@ -3,11 +3,11 @@
 //! Invariant: every byte of every file is either hashed into the day hash or compared with what is written again, and no other file is there.
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_base::input;
 use tercet_clearing::Notice;
 use tercet_proto::canonical::{CurrencySpec, Hash};
 
@@ -22,9 +22,6 @@ use crate::clearing::signing::{Trust, TrustArgs};
 use crate::common::exit::Failure;
 use crate::common::frozen::{json_of, parse_hash};
 use crate::common::output::{counted, hex, notify, print, printable};
-
-/// More than any proof has.
-const MAX_PROOF_BYTES: u64 = 16 << 20;
 
 /// Arguments of `tercet pack verify`.
 #[derive(Debug, Args)]
@@ -121,9 +118,8 @@ fn check_folder(dir: &Path) -> Result<Day, Failure> {
 
 /// Checks a proof of the day with this hash. Returns it, with its entry as protobuf JSON.
 fn check_proof(path: &Path, day_hash: &Hash) -> Result<(Proof, String), Failure> {
-    let (name, mut bytes) = (path.display().to_string(), Vec::new());
-    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_PROOF_BYTES).read_to_end(&mut bytes));
-    read.map_err(|error| Failure::failed(format!("{name}: {error}")))?;
+    let name = path.display().to_string();
+    let bytes = input::read(path, input::MEDIUM).map_err(|error| Failure::unreadable(path, &error))?;
     let proof: Proof = serde_json::from_slice(&bytes).map_err(|error| PackError::wrong(&name, error))?;
     let entry = proof.check().map_err(|fault| PackError::wrong(&name, fault))?;
     let other = format!("it is of {} with day hash {}, not {}", proof.date, proof.day_hash, hex(day_hash));

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use tercet_base::durable;
+use tercet_base::input;
 use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -67,9 +68,9 @@ impl Last {
 
     /// Reads the result of the last run on this journal. None: there is no such file.
     pub(super) fn read(path: &Path, journal: &str) -> Result<Option<Self>, Failure> {
-        let bytes = match std::fs::read(path) {
+        let bytes = match input::read(path, input::LARGE) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?,
+            read => read.map_err(|error| Failure::unreadable(path, &error))?,
         };
         match Self::parse(&bytes) {
             Some(last) if last.journal == journal => Ok(Some(last)),

@@ -25,6 +25,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tercet_base::input;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 use time::{OffsetDateTime, Time, UtcOffset, Weekday};
@@ -274,8 +275,7 @@ impl Drill {
     /// It cannot be read, or what is wrong in it.
     pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
         let shown = path.display();
-        let text =
-            std::fs::read_to_string(path).map_err(|error| Failure::failed(format!("{shown}: {error}")))?;
+        let text = input::read_text(path, input::SMALL).map_err(|error| Failure::unreadable(path, &error))?;
         text.parse().map_err(|why: String| Failure::input(format!("{shown}: {why}")))
     }
 

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use serde::Deserialize;
+use tercet_base::input;
 use tercet_clearing::Notice;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
@@ -31,7 +32,7 @@ pub(super) async fn verify(endpoint: &EndpointArgs, given: &Path) -> Result<(), 
     let page = given.with_extension("html");
     let path = if page == given && page.exists() { given.with_extension("json") } else { given.to_owned() };
     let shown = path.display().to_string();
-    let bytes = std::fs::read(&path).map_err(|error| Failure::failed(format!("{shown}: {error}")))?;
+    let bytes = input::read(&path, input::MEDIUM).map_err(|error| Failure::unreadable(&path, &error))?;
     let (found, ..) = read(&bytes).map_err(|why| Failure::input(format!("{shown}: {why}")))?;
     let client = endpoint.connect()?;
     let request = v1::GetEntryRequest {
@@ -75,12 +76,12 @@ pub(super) async fn verify(endpoint: &EndpointArgs, given: &Path) -> Result<(), 
 /// Fails if the page was changed, or if that cannot be told. False: there is no page.
 fn check_page(path: &Path, json: &[u8]) -> Result<bool, Failure> {
     let shown = path.display();
-    let page = match std::fs::read(path) {
+    let page = match input::read(path, input::MEDIUM) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             notify(Notice::OutOfScope, &format!("there is no {shown}, so no page was checked"));
             return Ok(false);
         }
-        page => page.map_err(|error| Failure::failed(format!("{shown}: {error}")))?,
+        page => page.map_err(|error| Failure::unreadable(path, &error))?,
     };
     let origin: Origin = serde_json::from_slice(json).map_err(|error| Failure::input(error.to_string()))?;
     match origin.page_sha256 {

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tercet_base::input;
 use tercet_ledger::access::Counts;
 use tercet_ledger::approval::Asked;
 
@@ -111,7 +112,7 @@ impl Shell {
         let mut names =
             std::iter::once(stem.to_owned()).chain((2_u32..).map(|number| format!("{stem}-{number}")));
         let file = names
-            .find(|name| !std::fs::read_to_string(name).is_ok_and(|text| !is_valid(&text)))
+            .find(|name| !input::read_text(name.as_ref(), input::SMALL).is_ok_and(|text| !is_valid(&text)))
             .unwrap_or_default();
         let is_asked = Path::new(&file).exists();
         let names = std::fs::read_dir(".")

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
+use tercet_base::input;
 use tercet_proto::tls::{CERT, NODE_CA, Subject, certificates_in, domain_of_authority, expiry_of, now_s};
 use tercet_proto::v1;
 use time::OffsetDateTime;
@@ -94,7 +95,8 @@ fn in_dir(dir: &Path) -> Result<Found, Failure> {
     }
     let chain = certificates_in(files::read(&dir.join(CERT))?.as_bytes()).map_err(wrong)?;
     // A directory that was made by `certs csr` may have no authorities yet.
-    let authorities = std::fs::read(dir.join(NODE_CA)).ok().and_then(|pem| certificates_in(&pem).ok());
+    let authorities =
+        input::read(&dir.join(NODE_CA), input::SMALL).ok().and_then(|pem| certificates_in(&pem).ok());
     let expiry = expiry_of(&chain, &authorities.unwrap_or_default(), now_s()).map_err(wrong)?;
     let Subject { name, serial, not_after_s, .. } = Subject::of(&chain[0]).map_err(wrong)?;
     let expired = (expiry.not_after_s <= now_s()).then(|| "EXPIRED".to_owned());

@@ -3,12 +3,13 @@
 //! Invariants: a plan that was edited is refused, because two nodes with one cluster id and different plans would diverge; it holds no
 //! secret, no account and no amount; its checksum does not depend on white space or on the order of fields.
 
-use std::io::Read as _;
 use std::path::Path;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tercet_base::durable::{Access, NewFile};
+use tercet_base::input;
 use tercet_clearing::Notice;
 use tercet_proto::canonical::sha256;
 
@@ -17,7 +18,6 @@ use crate::common::output::{hex, notify};
 
 pub(super) const FORMAT: u32 = 1;
 const CHECKSUM: &str = "plan_sha256";
-const BYTES_MAX: u64 = 1 << 30;
 
 /// A plan. Ids, hashes and tallies are hexadecimal, and times are RFC 3339 in UTC.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -43,6 +43,13 @@ pub(super) struct Plan {
     pub(super) topology: String,
     /// The text of its access table.
     pub(super) access: Option<String>,
+}
+
+/// What a plan of any format has.
+#[derive(Deserialize)]
+struct Marks {
+    #[serde(rename = "format")]
+    _format: IgnoredAny,
 }
 
 /// What is restored from.
@@ -190,6 +197,8 @@ impl Plan {
         let foreign =
             || "it is no plan; a plan is the file that `tercet restore plan --out FILE` writes".to_owned();
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+        // Other JSON would take many times its size as a tree.
+        serde_json::from_slice::<Marks>(bytes).map_err(|_| foreign())?;
         let mut fields: serde_json::Map<String, Value> =
             serde_json::from_slice(bytes).map_err(|_| foreign())?;
         let (stated, format) = (fields.remove(CHECKSUM), fields.get("format").ok_or_else(foreign)?);
@@ -209,9 +218,7 @@ impl Plan {
     /// # Errors
     /// It cannot be read, is no plan, or was edited.
     pub(super) fn load(path: &Path) -> Result<Self, Failure> {
-        let mut bytes = Vec::new();
-        let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
-        read.map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
+        let bytes = input::read(path, input::LARGE).map_err(|error| Failure::unreadable(path, &error))?;
         Self::from_json(&bytes).map_err(|why| Failure::input(format!("{}: {why}", path.display())))
     }
 
@@ -223,7 +230,6 @@ impl Plan {
         let failed = |error: std::io::Error| Failure::failed(format!("--out: {}: {error}", path.display()));
         let replaces = ensure_place(path)?;
         let text = format!("{:#}\n", self.to_value()?);
-        // With the usual mode, because the nodes' user reads it.
         NewFile::new(path, Access::Ordinary).put(text.as_bytes()).map_err(failed)?;
         if replaces {
             notify(
@@ -244,10 +250,10 @@ impl Plan {
 /// It would replace something else, or its directory is missing.
 pub(super) fn ensure_place(path: &Path) -> Result<bool, Failure> {
     let refused = |why: &str| Err(Failure::input(format!("--out: {}: {why}", path.display())));
-    let is_plan = || std::fs::read_to_string(path).is_ok_and(|text| text.contains(CHECKSUM));
+    let is_plan = || input::read_text(path, input::LARGE).is_ok_and(|text| text.contains(CHECKSUM));
     match std::fs::metadata(path) {
         Ok(found) if found.is_file() && found.len() == 0 => Ok(false),
-        Ok(found) if found.is_file() && found.len() <= BYTES_MAX && is_plan() => Ok(true),
+        Ok(found) if found.is_file() && is_plan() => Ok(true),
         Ok(_) => refused("it exists and is no plan, so it is not replaced"),
         Err(_) if path.parent().is_some_and(|dir| !Path::new(".").join(dir).is_dir()) => {
             refused("there is no such directory")

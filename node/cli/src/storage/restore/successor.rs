@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use tercet_base::input;
 use tercet_ledger::access::Table;
 use tercet_ledger::ledger::AccessText;
 use tercet_proto::topology::{Topology, TopologyError, is_loopback};
@@ -21,11 +22,11 @@ pub(super) struct Successor {
 impl Successor {
     /// Reads and checks the files.
     pub(super) fn load(topology: &Path, access: Option<&Path>) -> Result<Self, Failure> {
-        let text = std::fs::read_to_string(topology)
+        let text = input::read_text(topology, input::SMALL)
             .map_err(|source| TopologyError::Read { path: topology.into(), source })?;
         let table = |path: &Path| {
-            let text = std::fs::read_to_string(path)
-                .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
+            let text =
+                input::read_text(path, input::SMALL).map_err(|error| Failure::unreadable(path, &error))?;
             Table::parse(&text)
                 .map_err(|why| Failure::input(format!("--access: {}: {why}", path.display())))?;
             Ok::<_, Failure>(text)
