@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
+use tercet_base::input;
 use tercet_clearing::Notice;
 
 use tercet_ledger::access::{Table, unmatched};
@@ -87,7 +88,7 @@ fn progress(answers: &[Answer<'_>], access: &str) -> Progress {
 
 fn read_table(file: &Path) -> Result<String, Failure> {
     let wrong = |why: String| Failure::input(format!("{}: {why}", file.display()));
-    let toml = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+    let toml = input::read_text(file, input::SMALL).map_err(|error| wrong(error.to_string()))?;
     let table = Table::parse(&toml).map_err(wrong)?;
     for name in unmatched::find(&toml, &table, &Table::default(), None) {
         notify(Notice::UnmatchedName, &name.warning());
