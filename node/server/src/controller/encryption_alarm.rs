@@ -120,10 +120,12 @@ pub(super) async fn keep_records(node: Arc<Node>) {
     }
 }
 
-/// The members in contact that run on their registered directories.
+/// The nodes that run on their registered directories, or have done so. Learners hold every entry, too.
 fn registered_processes(node: &Node, zero: &Group) -> BTreeMap<u64, Process> {
-    let others =
-        zero.in_contact().into_iter().filter_map(|id| Some((id, node.identity.processes().taken(id)?)));
+    let (voters, in_contact) = (zero.electorate().everybody(), zero.in_contact());
+    let ids = node.topology.nodes.iter().map(|entry| entry.id).filter(|id| node.topology.has(*id));
+    let ids = ids.filter(|id| in_contact.contains(id) || !voters.contains(id));
+    let others = ids.filter_map(|id| Some((id, node.identity.processes().taken(id)?)));
     let mut processes: BTreeMap<u64, Process> = others.collect();
     processes.insert(node.id(), node.identity.process());
     let ledger = zero.state().ledger();
