@@ -9,7 +9,7 @@ import pytest
 from kit import ALONE, Cluster, cases, expect_refusal, grant, only_story, run_tercet, wait_for
 
 REAL = {"TERCET_TRIAL": "0"}
-TABLE = grant("svc/trial", "clearing-operator", "operator", journals=["*"]) + grant("human/security", "security-admin") + ALONE
+TABLE = grant("svc/trial", "clearing-operator", "operator", journals=["*"]) + grant("svc/backup", "backup") + grant("human/security", "security-admin") + ALONE
 
 
 def init(cluster, table=TABLE, *flags, certs="a1", code=0):
@@ -43,6 +43,15 @@ def refused_starts(cluster):
     assert not node.dir.exists()
 
 
+def needs_a_backup(cluster):
+    node, key = cluster["a1"], cluster.dir / "backup.key"
+    is_safe, said = node.command("health")
+    assert not is_safe and "has no backup" in said and "has no backup" in node.says("status"), said
+    run_tercet("keys", "new", key)
+    node.says("backup", "run", "--once", "--to", str(cluster.dir / "store"), "--key-file", str(key), certs=cluster.pki.client("svc/backup").name)
+    assert "has no backup" not in node.command("health")[1]
+
+
 def founded_once(dir):
     with Cluster(dir, groups=2, tls=True, start=False) as cluster:
         refused_starts(cluster)
@@ -64,6 +73,7 @@ def founded_once(dir):
         assert init(cluster) == founded
         assert "another access table" in init(cluster, TABLE + grant("svc/prometheus", "auditor"), code=3)
         assert "not for real money" not in cluster["a1"].says("status")
+        needs_a_backup(cluster)
 
         cluster.kill(*cluster)
         for node in cluster:
@@ -75,7 +85,8 @@ def without_a_table(dir):
     """A trial, or an earlier release, has founded it."""
     with Cluster(dir, tls=True) as cluster:
         cluster["a1"].client.create_journal("j")
-        assert "trial: this cluster is not for real money" in cluster["a1"].says("status")
+        said = cluster["a1"].says("status")
+        assert "trial: this cluster is not for real money" in said and "has no backup" not in said, said
         cluster.kill(*cluster)
         cluster.start_all(env=REAL)
         for node in cluster:

@@ -106,7 +106,8 @@ fn restore(cluster: &mut Cluster, id: &str) -> Result<(), String> {
     let anyway = "--anyway=other-history --reason test";
     let plan =
         format!("restore plan {STORE} --cluster {id} --topology topology.toml --out new-plan.json {anyway}");
-    let run = |name| format!("restore run new-plan.json --node {name} --data-dir {name} {STORE}");
+    let run =
+        |name| format!("restore run new-plan.json --node {name} --data-dir {name} {STORE} --unencrypted");
     for line in std::iter::once(plan).chain(names.iter().map(run)) {
         let ended = cluster.run(&line).map_err(|why| format!("tercet {line}: {why}"))?;
         if ended.code != Some(0) {
