@@ -19,6 +19,7 @@ mod alone;
 mod buffer;
 mod directory;
 mod handles;
+mod places;
 mod portable;
 mod sim;
 mod uring;
@@ -109,6 +110,10 @@ pub trait Disk: Send + Sync {
     /// How much space there is for more segments; `None` = unknown.
     fn free_bytes(&self) -> Option<u64> {
         None
+    }
+    /// Checks that the next opening would find the segments from `first` on, because nobody else has removed, renamed or replaced them.
+    fn ensure_in_place(&self, _first: u32) -> Result<(), DiskError> {
+        Ok(())
     }
     /// Fills `into` from the segment. It is an error if the file ends before that.
     fn read_at(&self, segment: u32, offset: u64, into: &mut [u8]) -> Result<(), DiskError>;
@@ -210,6 +215,14 @@ pub enum DiskError {
     NoSegment {
         /// The segment's number.
         segment: u32,
+    },
+    /// Another program has taken a segment's file away.
+    #[error("{path} was {what} while it was in use: put it back, or replace the node")]
+    Displaced {
+        /// Where the file was.
+        path: String,
+        /// What has happened to it.
+        what: &'static str,
     },
     /// This system has no io_uring, or lacks some of its operations.
     #[error("io_uring is not available: {reason}")]

@@ -417,6 +417,17 @@ impl SegmentLog {
         self.0.shared.lock().failure.clone()
     }
 
+    /// Lets the log fail if another program has removed, renamed or replaced one of its segments.
+    pub fn check_files(&self) {
+        if self.failure().is_none()
+            && let Err(error) = self.0.shared.disk.ensure_in_place(0).map_err(LogError::Failed)
+        {
+            for done in self.0.shared.fail(&error) {
+                done(Err(error.clone()));
+            }
+        }
+    }
+
     /// Calls `hook` once when the log fails, or at once if it has failed already. The hook must not use the log.
     pub fn on_failure(&self, hook: Box<dyn Fn(&LogError) + Send + Sync>) {
         let shared = &self.0.shared;

@@ -74,7 +74,7 @@ def trial(dir: Path) -> None:
             assert health(cluster, "--without", "a")["exit_code"] == REFUSED
             assert [finding["node"] for finding in becomes(cluster, DEGRADED)["findings"]] == ["b1"]
         wait_for("the cluster is safe again", lambda: is_idle_and_safe(cluster))
-        assert not list(node.dir.rglob("*probe*"))
+        assert (node.dir / "log/flush-probe.tmp").exists(), "ZFS does not flush a file without a name"
         shut_down(disk)
         assert node.wait_exit() == STORAGE_FAILED, node.said()[-1000:]
 

@@ -3,8 +3,8 @@
 //! `contact` reports members that are lost and regained; `topology` follows the cluster's topology and changes it; `alone` checks
 //! that this process is the only one of its data directory, and that the directory has lost nothing; `level` raises the cluster's
 //! level; `drills` imposes the faults of drills; `policy` changes what class `geo` does without the remote site; `operation` is about planned operations;
-//! `restored` says whom a restored node waits for; `disk_probe` tests an idle disk; `encryption_alarm` keeps an encrypted node
-//! from turning plain. Takeovers are in [`crate::succession`].
+//! `restored` says whom a restored node waits for; `disk_probe` tests an idle disk; `parts` notices files that are taken away;
+//! `encryption_alarm` keeps an encrypted node from turning plain. Takeovers are in [`crate::succession`].
 //!
 //! Invariants: a node with an empty log answers no peer before enough other nodes have confirmed that its id does not belong to
 //! another data directory (`admission`; a wiped voter would have lost its votes and acknowledgements); only one membership can ever
@@ -19,6 +19,7 @@ pub mod drills;
 pub(crate) mod encryption_alarm;
 pub mod level;
 pub mod operation;
+mod parts;
 pub mod policy;
 mod restored;
 pub mod topology;
@@ -78,6 +79,7 @@ pub(crate) fn start(node: &Arc<Node>, form_level: u16) {
         spawn_until_stopped(node, task);
     }
     spawn_until_stopped(node, Box::pin(disk_probe::run(node.clone())));
+    spawn_until_stopped(node, Box::pin(parts::watch(node.clone())));
     spawn_until_stopped(node, Box::pin(encryption_alarm::keep_records(node.clone())));
     spawn_until_stopped(node, Box::pin(encryption_alarm::announce(node.clone())));
     spawn_until_stopped(node, Box::pin(topology::keep_roles(node.clone())));

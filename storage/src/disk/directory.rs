@@ -20,6 +20,7 @@ use rustix::fs::{Advice, FallocateFlags, OFlags};
 
 use super::handles::Handles;
 pub(super) use super::handles::{READERS, WRITERS};
+use super::places::Places;
 use super::{AlignedBuffer, DiskError, RESERVE, SegmentFile};
 use crate::files;
 
@@ -37,6 +38,7 @@ pub(super) struct Directory {
     read_only: bool,
     /// Descriptors for writing are opened with O_DIRECT if the file system supports it, those for reading without.
     handles: Handles,
+    pub(super) places: Places,
 }
 
 impl Directory {
@@ -60,6 +62,9 @@ impl Directory {
                 fs::remove_file(&file).map_err(|error| DiskError::io("remove", show(&file), &error))?;
             }
         }
+        for segment in directory.segments()? {
+            directory.places.note(segment.number, directory.segment_path(segment.number))?;
+        }
         if want_direct {
             directory.direct = directory.takes_direct_io()?;
         }
@@ -77,6 +82,7 @@ impl Directory {
             synchronous: false,
             read_only,
             handles: Handles::default(),
+            places: Places::default(),
         })
     }
 
@@ -227,6 +233,7 @@ impl Directory {
         let temporary = self.path.join(format!("recycle-{new:08x}.tmp"));
         // Before anything is changed: this step may find no descriptor, and is then retried.
         let file = self.open_to_write(old)?;
+        self.places.forget(old);
         fs::rename(&from, &temporary).map_err(|error| DiskError::io("rename", show(&from), &error))?;
         self.handles.forget(old);
         self.sync_directory()?;
@@ -240,10 +247,12 @@ impl Directory {
     /// Renames a finished file to its segment number, durably.
     fn name(&self, file: File, temporary: &Path, segment: u32) -> Result<(), DiskError> {
         let path = self.segment_path(segment);
+        self.places.forget(segment);
         fs::rename(temporary, &path).map_err(|error| DiskError::io("rename", show(temporary), &error))?;
         self.handles.forget(segment);
         self.sync_directory()?;
         if segment != RESERVE {
+            self.places.note(segment, path)?;
             self.handles.made(segment, file);
         }
         Ok(())
@@ -253,6 +262,7 @@ impl Directory {
     pub(super) fn remove(&self, segment: u32) -> Result<(), DiskError> {
         self.writable()?;
         let path = self.segment_path(segment);
+        self.places.forget(segment);
         let removed = fs::remove_file(&path);
         self.handles.forget(segment);
         match removed {
@@ -468,6 +478,34 @@ mod tests {
             assert!(comes_from_the_disk());
         }
         directory.drop_cached(2).unwrap();
+    }
+
+    #[test]
+    fn a_segment_that_another_program_takes_away_is_missed() {
+        type Harm = fn(&Path, &Path) -> std::io::Result<()>;
+        let cases: [(&str, Harm); 5] = [
+            ("removed", |_, segment| fs::remove_file(segment)),
+            ("removed", |log, _| fs::remove_dir_all(log)),
+            ("renamed", |log, _| fs::rename(log, log.with_file_name("aside"))),
+            ("replaced", |log, segment| {
+                fs::copy(segment, log.join("copy")).and_then(|_| fs::rename(log.join("copy"), segment))
+            }),
+            ("cut short", |_, segment| fs::write(segment, b"")),
+        ];
+        for (what, harm) in cases {
+            let dir = tempfile::tempdir().unwrap();
+            let log = dir.path().join("log");
+            let directory = Directory::open(&log, false).unwrap();
+            (1..=3).for_each(|segment| directory.create(segment, 4_096).unwrap());
+            directory.remove(1).unwrap();
+            directory.recycle(2, 4, 4_096).unwrap();
+            assert_eq!(directory.places.ensure(0), Ok(()), "the log's own changes are no loss");
+            harm(&log, &directory.segment_path(3)).unwrap();
+            assert!(
+                directory.places.ensure(0).is_err_and(|error| error.to_string().contains(what)),
+                "{what}"
+            );
+        }
     }
 
     #[test]

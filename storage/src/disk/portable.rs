@@ -170,6 +170,10 @@ impl Disk for PortableDisk {
         self.shared.directory.make_ready(segment)
     }
 
+    fn ensure_in_place(&self, first: u32) -> Result<(), DiskError> {
+        self.shared.directory.places.ensure(first)
+    }
+
     fn free_bytes(&self) -> Option<u64> {
         self.shared.directory.free_bytes()
     }

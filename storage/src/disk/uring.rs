@@ -454,6 +454,10 @@ impl Disk for UringDisk {
         self.directory.make_ready(segment)
     }
 
+    fn ensure_in_place(&self, first: u32) -> Result<(), DiskError> {
+        self.directory.places.ensure(first)
+    }
+
     fn free_bytes(&self) -> Option<u64> {
         self.directory.free_bytes()
     }

@@ -311,6 +311,13 @@ impl Committer {
     pub(crate) fn complete(&mut self, wait: Wait, now_us: impl FnOnce() -> u64) {
         let mut completions = std::mem::take(&mut self.completions);
         let result = self.shared.disk.completions(wait, &mut completions);
+        // What is in flight lies in the newest segment. A write to a file that has lost its name is not durable.
+        if !completions.is_empty()
+            && !self.stopped
+            && let Err(error) = self.shared.disk.ensure_in_place(self.head.segment)
+        {
+            self.fail(error);
+        }
         let now_us = now_us();
         let mut failure = result.err();
         for completion in completions.drain(..) {

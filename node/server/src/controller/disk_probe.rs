@@ -1,15 +1,15 @@
 //! Flushes a probe while the log is idle, so that a frozen, slow or failed disk shows before a payment needs it.
 //!
-//! The probe is one block in a file without a name, on the log's file system. It adds nothing to the log or to the data directory, so it
-//! needs no level. [`DiskRoom`] judges its timing.
+//! The probe is one block in a temporary file of the log's folder, so it needs no level. The file keeps its name, because ZFS and older
+//! btrfs do not flush one that has none. [`DiskRoom`] judges its timing.
 //!
 //! Invariants: at most one probe is in flight; a busy log is not probed; a failed write or flush stops the node, as in the log (G9), but a
 //! lack of space or descriptors does not.
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ use crate::room::DiskRoom;
 
 /// Idle time of the log before each probe.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Name of the file until it is unlinked. If a crash leaves it behind, every release removes it when it opens the log.
+/// If a crash leaves this file behind, every release removes it when it opens the log.
 const FILE_NAME: &str = "flush-probe.tmp";
 
 /// Probes the disk until it fails or the future is dropped.
@@ -85,9 +85,11 @@ impl Probe {
     }
 
     fn flush(&mut self) -> io::Result<Duration> {
+        // Somebody may have cleared temporary files away.
+        self.file.take_if(|file| file.metadata().is_ok_and(|found| found.nlink() == 0));
         let file = match &mut self.file {
             Some(file) => file,
-            missing => missing.insert(create_unlinked(&self.path)?),
+            missing => missing.insert(files::open_or_make(&self.path)?),
         };
         // The content changes, because some storage skips a write of zeros or of the same bytes.
         let block: [u8; BLOCK_BYTES] = rand::random();
@@ -98,8 +100,10 @@ impl Probe {
     }
 }
 
-fn create_unlinked(path: &Path) -> io::Result<File> {
-    let file = files::open_or_make(path)?;
-    std::fs::remove_file(path)?;
-    Ok(file)
+impl Drop for Probe {
+    fn drop(&mut self) {
+        if self.file.is_some() {
+            drop(std::fs::remove_file(&self.path));
+        }
+    }
 }
