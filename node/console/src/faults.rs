@@ -64,6 +64,7 @@ impl<'a> Faults<'a> {
             labels.push((Tone::Warn, say!(lang, "Slow disk: {flush}", "磁盘缓慢：{flush}")));
         }
         for (kind, tone, label) in [
+            (WeaknessKind::LossyLink, Tone::Warn, lang.t("Loses packets", "链路丢包")),
             (WeaknessKind::SlowNode, Tone::Warn, lang.t("Answers late", "响应迟缓")),
             (WeaknessKind::LostRecords, Tone::Bad, lang.t("Damaged archive", "归档受损")),
             (WeaknessKind::EncryptionLost, Tone::Bad, lang.t("Not encrypted", "未加密")),
@@ -121,6 +122,7 @@ impl<'a> Faults<'a> {
                 ["is no longer encrypted", "are no longer encrypted", "已不再加密"],
             ),
             (WeaknessKind::SlowDisk, slow_disk.each_ref().map(String::as_str)),
+            (WeaknessKind::LossyLink, ["loses packets", "lose packets", "的链路丢包"]),
             (WeaknessKind::SlowNode, ["answers late", "answer late", "响应迟缓"]),
         ]
         .into_iter()

@@ -7,6 +7,7 @@
 //! | `member` | whether a node counts |
 //! | `losses` | the smallest losses that stop a class |
 //! | `concerns` | what is wrong although payments may be accepted |
+//! | `sites` | which sites lack an access table |
 //! | `confirm` | asks again until the answer rests on nothing stale; the only part that reads a clock |
 //!
 //! Invariants: [`Safety::of`] is a pure function of the nodes' statuses; a class needs what the
@@ -18,6 +19,7 @@ mod confirm;
 mod group;
 mod losses;
 mod member;
+mod sites;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -31,6 +33,7 @@ pub use confirm::confirm;
 pub use group::{Group, Service, working_leader};
 pub use losses::Losses;
 pub use member::{Earlier, Member, State, contact_timeout_ms, own_state};
+pub use sites::sites_without;
 
 /// The answer in one word, from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

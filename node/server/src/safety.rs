@@ -9,7 +9,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tercet_health::{Group, Member, Safety, State, confirm, own_state};
+use tercet_health::{Group, Member, Safety, State, confirm, own_state, sites_without};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::tls::Who;
@@ -28,6 +28,9 @@ const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
 /// A probe waits so often, and so long each time, for the node to apply what was acknowledged. Kubernetes gives it a second.
 const PROBE_PAUSES: u32 = 6;
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
+/// A new access table is waited for so often, and so long each time, to reach every site.
+const SPREAD_PAUSES: u32 = 25;
+const SPREAD_PAUSE: Duration = Duration::from_millis(20);
 
 /// The topology's nodes, of which only this one has a status.
 pub(crate) fn own_views(node: &Node, status: v1::NodeStatus) -> Vec<NodeView> {
@@ -117,6 +120,19 @@ pub(crate) async fn ensure_removable(node: &Node, group: u32, voter: u64) -> Res
     objection(&safety).map_or(Ok(()), |why| {
         Err(Refusal::new(Reason::MemberRefused, "node", format!("{why}; it can be forced")))
     })
+}
+
+/// Waits a moment for a table to reach every site, and says whether it has. Runs on the leader of group 0.
+pub(crate) async fn reaches_every_site(node: &Node, table: &Table, version: u64) -> bool {
+    for _ in 0..SPREAD_PAUSES {
+        if sites_without(&own_views(node, node.status()), table, version)
+            .is_some_and(|sites| sites.is_empty())
+        {
+            return true;
+        }
+        sleep(SPREAD_PAUSE).await;
+    }
+    false
 }
 
 /// Checks that payments go on without the nodes whose present certificates a table denies. Runs on the leader of group 0.

@@ -30,7 +30,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("tape_sha256::", &["proto/src/canonical/lanes.rs"]),
     ("sled::", &["storage/src/index*"]),
     ("io_uring::", &["storage/src/disk/uring.rs"]),
-    ("unsafe ", &["storage/src/disk/uring*"]),
+    ("unsafe ", &["storage/src/disk/uring*", "node/replica/src/raft/network/resent.rs"]),
     // What a node does is written once. The simulation calls it: a copy of its own would be what is tested.
     ("GroupParams {", &["node/replica/src/replica.rs", "node/replica/src/raft*"]),
     ("Group::start(", &["node/replica/src/replica*"]),

@@ -4340,6 +4340,9 @@ pub struct LinkStatus {
     /// Whether many of its recent answers came late.
     #[prost(bool, tag = "3")]
     pub slow: bool,
+    /// Whether a tenth or more of the packets that this node has lately sent on it were lost.
+    #[prost(bool, tag = "4")]
+    pub lossy: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiskSpace {
@@ -5757,6 +5760,10 @@ pub struct AccessTable {
     /// that concerns a production journal is refused as ACCESS_REFUSED instead (docs/security.md).
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only in the answer of SetAccess: whether a voter of every site holds the table. Otherwise it is in force all the same, but a takeover by a
+    /// site that lacks it gives back the rights that it has taken away.
+    #[prost(bool, tag = "4")]
+    pub at_every_site: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetAccessRequest {
@@ -8676,6 +8683,9 @@ pub struct PeerLine {
     /// How many of the last 32 probes were answered late. Absent: the last one got no answer.
     #[prost(uint32, optional, tag = "2")]
     pub late: ::core::option::Option<u32>,
+    /// In how many of the last 8 seconds with traffic a tenth or more of its packets were lost. From 4 on, the line is lossy.
+    #[prost(uint32, tag = "3")]
+    pub bad_seconds: u32,
 }
 /// A part of a message's encoding, where it begins there, and how many bytes there are in all.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

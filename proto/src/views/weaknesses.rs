@@ -1,4 +1,4 @@
-//! Finds dead links, slow nodes and lost records in the nodes' statuses. Payments may go on in spite of each of them.
+//! Finds dead and lossy links, slow nodes and lost records in the nodes' statuses. Payments may go on in spite of each of them.
 //!
 //! Invariant: a link counts as dead only if the nodes at both ends are up. Otherwise it is the node that is missing.
 
@@ -15,6 +15,8 @@ const SLOW_FLUSH_US: u64 = 50_000;
 pub enum WeaknessKind {
     /// A voter does not reach others that are up.
     DeadLink,
+    /// A voter loses many of the packets that it sends to others.
+    LossyLink,
     /// A voter exchanges messages late with most others.
     SlowNode,
     /// A node's flushes take long.
@@ -31,6 +33,7 @@ impl WeaknessKind {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::DeadLink => "dead_link",
+            Self::LossyLink => "lossy_link",
             Self::SlowNode => "slow_node",
             Self::SlowDisk => "slow_disk",
             Self::LostRecords => "lost_records",
@@ -81,13 +84,16 @@ pub fn weaknesses(views: &[NodeView]) -> Vec<Weakness> {
     let mut found = Vec::new();
     for (view, status) in up().filter_map(|view| Some((view, view.status.as_ref().ok()?))) {
         let mut add = |kind, message| found.push(Weakness { node: view.info.name.clone(), kind, message });
-        let unreached = up().filter(|other| link(views, view.info.id, other.info.id).is_some_and(is_dead));
-        let unreached: Vec<&str> = unreached.map(|other| other.info.name.as_str()).collect();
-        if !unreached.is_empty() {
-            add(
-                WeaknessKind::DeadLink,
-                format!("has a dead link: it does not reach {}", unreached.join(", ")),
-            );
+        let ends = |is_meant: fn(&v1::LinkStatus) -> bool| {
+            let others = up().filter(|other| link(views, view.info.id, other.info.id).is_some_and(is_meant));
+            let names: Vec<&str> = others.map(|other| other.info.name.as_str()).collect();
+            (!names.is_empty()).then(|| names.join(", "))
+        };
+        if let Some(unreached) = ends(is_dead) {
+            add(WeaknessKind::DeadLink, format!("has a dead link: it does not reach {unreached}"));
+        }
+        if let Some(others) = ends(|link| link.lossy) {
+            add(WeaknessKind::LossyLink, format!("has a lossy link: it loses packets to {others}"));
         }
         if stands_out && is_slow(view) {
             add(WeaknessKind::SlowNode, "is slow: it exchanges messages late with most voters".to_owned());

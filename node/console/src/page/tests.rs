@@ -349,7 +349,7 @@ fn the_overview_says_each_state_in_a_sentence() {
 /// The node at `from` gets no answer from the one at `to`.
 fn cut(cluster: &mut Cluster, from: usize, to: usize) {
     let node_id = cluster.views[to].info.id;
-    node(cluster, from).links.push(v1::LinkStatus { node_id, silent_ms: 5_000, slow: false });
+    node(cluster, from).links.push(v1::LinkStatus { node_id, silent_ms: 5_000, ..Default::default() });
 }
 
 #[test]

@@ -26,6 +26,7 @@ pub mod link;
 mod pace;
 pub mod peers;
 pub mod pieces;
+pub(crate) mod resent;
 mod seeding;
 pub mod transport;
 pub mod upload;

@@ -128,11 +128,11 @@ impl Keeper {
         }
         let own = replica.id();
         let mut candidates = self.candidates(group);
-        let mut verdict = replica.probes.verdict(own, &candidates.iter().map(|one| one.node_id).collect());
         // A leader has more work than its followers, so under load its probes are late first. One that is starved leaves them idle.
-        if replica.probes.are_peers_busy() || replica.timeout_burst.lock().excuses(Instant::now()) {
-            verdict.slow.remove(&own);
-        }
+        let is_loaded =
+            replica.probes.are_peers_busy() || replica.timeout_burst.lock().excuses(Instant::now());
+        let verdict =
+            replica.probes.verdict(own, &candidates.iter().map(|one| one.node_id).collect(), is_loaded);
         self.report_slow(group, &verdict.slow);
         if let Some(to) = self.flight.look(self.origin.elapsed(), own, &refuges(own, &candidates, &verdict)) {
             return self.step_down(group, to).await;

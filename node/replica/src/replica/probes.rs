@@ -12,7 +12,7 @@ use tercet_proto::v1;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Replica;
-use super::promptness::{Probed, Report, Verdict, Window, judge};
+use super::promptness::{Losses, Measured, Probed, Report, Verdict, Window, judge};
 use crate::raft::network::transport::Transport;
 use crate::raft::runtime::random_fraction;
 
@@ -25,15 +25,24 @@ const LARGE_BYTES: [usize; 4] = [1_600, 1_600, 1_600, 9_100];
 static PADDING: [u8; 9_100] = [0; 9_100];
 /// For how long a peer's report counts.
 const REPORT_LASTS: Duration = Duration::from_secs(3);
+/// For how long it counts where it tells of a lossy line: the next one may need several attempts.
+const LOSS_LASTS: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 struct Known {
     window: Window,
+    losses: Losses,
     report: Option<(Instant, Report)>,
     /// Whether it was busy applying when it sent that report.
     is_busy: bool,
     /// When the first of the probes was sent that have had no answer since.
     silent_since: Option<Instant>,
+}
+
+impl Known {
+    fn measured(&self) -> Measured {
+        Measured { late: self.window.late(), bad_seconds: self.losses.bad_seconds() }
+    }
 }
 
 /// What is known of the line to each peer, and of that peer's lines.
@@ -45,15 +54,17 @@ impl Probes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The verdict of the node `own` on these voters.
-    pub(super) fn verdict(&self, own: u64, voters: &BTreeSet<u64>) -> Verdict {
+    /// The verdict of the node `own` on these voters. `is_loaded`: its work explains its delays.
+    pub(super) fn verdict(&self, own: u64, voters: &BTreeSet<u64>, is_loaded: bool) -> Verdict {
         let known = self.lock();
         let current = known.iter().filter_map(|(node, known)| {
-            let (at, report) = known.report.as_ref()?;
-            (at.elapsed() < REPORT_LASTS).then(|| (*node, report.clone()))
+            let (at, mut report) = known.report.clone()?;
+            let age = at.elapsed();
+            report.retain(|_, line| age < if line.is_lossy() { LOSS_LASTS } else { REPORT_LASTS });
+            (!report.is_empty()).then_some((*node, report))
         });
-        let own_report = known.iter().map(|(node, known)| (*node, known.window.late())).collect();
-        judge(voters, &current.chain([(own, own_report)]).collect())
+        let own_report = known.iter().map(|(node, known)| (*node, known.measured())).collect();
+        judge(voters, &current.chain([(own, own_report)]).collect(), is_loaded.then_some(own))
     }
 
     /// Whether at least half of the voters that answer are busy applying.
@@ -69,7 +80,9 @@ impl Probes {
     pub(super) fn reaches(&self, from: u64, to: u64) -> bool {
         let known = self.lock();
         let report = known.get(&from).and_then(|known| known.report.as_ref());
-        report.is_none_or(|(at, report)| at.elapsed() >= REPORT_LASTS || report.get(&to) != Some(&None))
+        report.is_none_or(|(at, report)| {
+            at.elapsed() >= REPORT_LASTS || report.get(&to).is_none_or(|line| line.late.is_some())
+        })
     }
 }
 
@@ -82,6 +95,7 @@ impl Replica {
             node_id: *node,
             silent_ms: known.silent_since.map_or(0, |since| whole(since.elapsed().as_millis()).max(1)),
             slow: known.window.is_poor(),
+            lossy: known.losses.is_lossy(),
         };
         let links = self.probes.lock().iter().map(link).collect();
         v1::NodeStatus { links, flush_us: whole(self.room().flush_time(self.log()).as_micros()), ..status }
@@ -94,7 +108,10 @@ pub fn answer(replica: &Replica) -> v1::PeerProbeResponse {
     let searched_journals = replica.search.some_searched_here();
     let busy = replica.groups.running().iter().any(|group| group.state().is_busy());
     let known = replica.probes.lock();
-    let lines = known.iter().map(|(node, known)| v1::PeerLine { node: *node, late: known.window.late() });
+    let lines = known.iter().map(|(node, known)| {
+        let Measured { late, bad_seconds } = known.measured();
+        v1::PeerLine { node: *node, late, bad_seconds }
+    });
     v1::PeerProbeResponse { header: None, lines: lines.collect(), searched_journals, busy }
 }
 
@@ -110,8 +127,24 @@ pub(super) async fn run(replica: Arc<Replica>) {
             .filter(|node| *node != replica.id())
             .collect(),
     };
-    join_all(others.into_iter().map(|node| watch(&replica, &replica.params.peers, node))).await;
+    let probing = join_all(others.into_iter().map(|node| watch(&replica, &replica.params.peers, node)));
+    futures::future::join(probing, count_losses(&replica)).await;
     std::future::pending().await
+}
+
+/// Notes each second's packets of every line.
+async fn count_losses(replica: &Replica) {
+    let Transport::Grpc(peers) = &replica.params.peers else { return };
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        let mut all = replica.probes.lock();
+        for (node, line) in peers.lines() {
+            let packets = line.take_packets();
+            if let Some(known) = all.get_mut(node) {
+                known.losses.note(packets);
+            }
+        }
+    }
 }
 
 async fn watch(replica: &Replica, peers: &Transport, node: u64) {
@@ -157,11 +190,12 @@ async fn watch(replica: &Replica, peers: &Transport, node: u64) {
         known.window.note(probed, allowance);
         known.silent_since = known.silent_since.or(Some(began)).filter(|_| is_silent);
         if let Some(answer) = answer {
-            let report = answer.lines.iter().map(|line| (line.node, line.late)).collect();
+            let measured = |line: &v1::PeerLine| Measured { late: line.late, bad_seconds: line.bad_seconds };
+            let report = answer.lines.iter().map(|line| (line.node, measured(line))).collect();
             known.report = Some((Instant::now(), report));
             known.is_busy = answer.busy;
         }
-        if known.window.late().is_none_or(|late| late > 0) {
+        if known.window.late().is_none_or(|late| late > 0) || known.losses.bad_seconds() > 0 {
             pause = ALERT_PAUSE;
         }
     }

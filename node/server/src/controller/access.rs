@@ -166,7 +166,7 @@ pub(super) async fn follow(node: Arc<Node>) {
 /// RECOVERING while group 0 does not run here.
 pub fn show(node: &Node) -> Result<v1::AccessTable, Refusal> {
     let AccessText { version, toml } = present(node)?;
-    Ok(v1::AccessTable { version, toml, warnings: Vec::new() })
+    Ok(v1::AccessTable { version, toml, ..Default::default() })
 }
 
 /// Checks that the nodes which a table leaves can replace it: a denied one counts as lost. With a serial number only a certificate is denied, and
@@ -241,7 +241,9 @@ pub async fn set(node: &Node, request: v1::SetAccessRequest) -> Result<v1::Acces
     for warning in &warnings {
         tracing::warn!("the new access table: {warning}");
     }
-    Ok(v1::AccessTable { warnings, ..show(node)? })
+    let now = show(node)?;
+    let at_every_site = safety::reaches_every_site(node, &table, now.version).await;
+    Ok(v1::AccessTable { warnings, at_every_site, ..now })
 }
 
 #[cfg(test)]

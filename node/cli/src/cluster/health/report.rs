@@ -70,8 +70,12 @@ impl Report {
 
     /// Whether something is wrong on which the acceptance of payments does not depend.
     fn is_troubled(&self) -> bool {
-        let is_loss =
-            |found: &Weakness| matches!(found.kind, WeaknessKind::LostRecords | WeaknessKind::EncryptionLost);
+        let is_loss = |found: &Weakness| {
+            matches!(
+                found.kind,
+                WeaknessKind::LostRecords | WeaknessKind::EncryptionLost | WeaknessKind::LossyLink
+            )
+        };
         self.awaits_salvage() || !self.concerns.is_empty() || weaknesses(&self.views).iter().any(is_loss)
     }
 

@@ -7,7 +7,7 @@
 //! With TLS, a connection ends as soon as the access table denies the other node's certificate, or its authority is no longer trusted.
 //!
 //! Invariants: bytes are never lost, changed or reordered, because TCP hides loss on a real line, too; without a fault the price is one
-//! atomic load per system call.
+//! atomic load per system call, and a look at the clock per read.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,6 +32,7 @@ use tokio_util::either::Either;
 use tonic::codegen::http::Uri;
 use tower::{BoxError, Service, ServiceExt};
 
+use super::resent::{Counted, Meter, Packets, Tally};
 use crate::access::Table;
 
 /// More answers than this are not taken from a slow line before their time: TCP then slows the sender down.
@@ -61,12 +62,13 @@ pub struct Line {
     /// Both together. Connections look at nothing else.
     effect: AtomicU64,
     changes: watch::Sender<()>,
+    tally: Tally,
 }
 
 impl Default for Line {
     fn default() -> Self {
         let [fault, length_us, effect] = [SOUND; 3].map(AtomicU64::new);
-        Self { fault, length_us, effect, changes: watch::Sender::new(()) }
+        Self { fault, length_us, effect, changes: watch::Sender::new(()), tally: Tally::default() }
     }
 }
 
@@ -113,6 +115,11 @@ impl Line {
     #[must_use]
     pub fn condition(&self) -> Condition {
         condition_of(self.fault.load(Ordering::Acquire))
+    }
+
+    /// The packets that this node's connections have sent on it since the last call.
+    pub(crate) fn take_packets(&self) -> Packets {
+        self.tally.take()
     }
 
     /// The condition that its connections have to follow.
@@ -230,6 +237,7 @@ pub(super) struct Connection<S = TcpStream> {
     held: VecDeque<(Instant, Bytes)>,
     held_bytes: usize,
     timer: Pin<Box<Sleep>>,
+    meter: Meter,
     /// Completes when the connection has to end.
     refused: Option<BoxFuture<'static, ()>>,
 }
@@ -243,12 +251,13 @@ impl Waiting {
     }
 }
 
-impl<S: AsyncRead + Unpin> Connection<S> {
+impl<S: AsyncRead + Counted + Unpin> Connection<S> {
     fn new(stream: S, line: Arc<Line>) -> Self {
         let waiting = || Waiting(WatchStream::from_changes(line.changes.subscribe()));
         let (reading, writing) = (waiting(), waiting());
         let timer = Box::pin(tokio::time::sleep(Duration::ZERO));
-        Self { stream, line, reading, writing, held: VecDeque::new(), held_bytes: 0, timer, refused: None }
+        let (held, meter) = (VecDeque::new(), Meter::default());
+        Self { stream, line, reading, writing, held, held_bytes: 0, timer, meter, refused: None }
     }
 
     /// Takes what has arrived, to be read after `delay`.
@@ -264,6 +273,7 @@ impl<S: AsyncRead + Unpin> Connection<S> {
             }
             let count = into.filled().len();
             piece.truncate(count);
+            self.meter.arrived(&self.stream, &self.line.tally);
             self.held_bytes += count;
             self.held.push_back((Instant::now() + delay, piece.freeze()));
         }
@@ -292,7 +302,7 @@ impl<S: AsyncRead + Unpin> Connection<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
+impl<S: AsyncRead + Counted + Unpin> AsyncRead for Connection<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -306,7 +316,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::PermissionDenied, why)));
         }
         if this.line.effect() == Condition::Sound && this.held.is_empty() {
-            return Pin::new(&mut this.stream).poll_read(context, into);
+            ready!(Pin::new(&mut this.stream).poll_read(context, into))?;
+            this.meter.arrived(&this.stream, &this.line.tally);
+            return Poll::Ready(Ok(()));
         }
         this.reading.wake_on_change(context);
         match this.line.effect() {
@@ -414,6 +426,8 @@ mod tests {
         let why = dialler.call(at).await.err().expect("no new connection").to_string();
         assert!(why.contains("denies this certificate of node/2"), "{why}");
     }
+
+    impl Counted for DuplexStream {}
 
     fn pair() -> (Arc<Line>, Connection<DuplexStream>, DuplexStream) {
         let (near, far) = tokio::io::duplex(1 << 20);
