@@ -57,11 +57,12 @@ def metrics(node, who):
     context.load_cert_chain(certs / "cert.pem", certs / "key.pem")
     with closing(HTTPSConnection("127.0.0.1", node.metrics, context=context, timeout=20)) as connection:
         connection.request("GET", "/metrics")
-        return connection.getresponse().read().decode()
+        answer = connection.getresponse()
+        return answer.status, answer.read().decode()
 
 
 def unsalvaged(node):
-    return int(re.search(r"^tercet_unsalvaged_histories\S* (\d+)$", metrics(node, "nobody"), re.MULTILINE)[1])
+    return int(re.search(r"^tercet_unsalvaged_histories\S* (\d+)$", metrics(node, "li.wei")[1], re.MULTILINE)[1])
 
 
 def one_approval_rejoins_the_site(cluster, people):
@@ -87,19 +88,15 @@ def one_approval_rejoins_the_site(cluster, people):
 
 
 def takeover(dir):
-    with Cluster(dir, tls=True, groups=2, start=False) as cluster:
-        for node in cluster:
-            node.start(*["--restrict-metrics"] * (node.name == "c1"))
-        cluster.whole().registered()
+    with Cluster(dir, tls=True, groups=2) as cluster:
         people, remote = People(cluster, dir), cluster["c1"]
         operator = lambda *command: people.may("c1", "li.wei", *command)
         ask = lambda site: operator("rejoin", "--site", site, "--ask", str(dir / "unwritten"), "--reason", "why")[1]
-        cluster.pki.client("human/nobody")
         tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", "2026-01-05", "--sessions")
         (dir / "access.toml").write_text(TABLE + "[approvals]\ntakeover = 0\n")
         people.succeeds("a1", "sun", "access", "apply", str(dir / "access.toml"))
-        for name, who, is_shown in [("c1", "li.wei", True), ("c1", "nobody", False), ("c1", "auditor", True), ("a1", "nobody", True)]:
-            wait_for(f"the metrics of {name} for {who}", lambda n=name, w=who, s=is_shown: ('journal="j"' in metrics(cluster[n], w)) == s)
+        for who in ("li.wei", "auditor"):
+            wait_for(f"the metrics for {who}", lambda who=who: 'journal="j"' in metrics(remote, who)[1])
         assert unsalvaged(remote) == 0 and "no takeover" in ask("east")
 
         cluster.kill(*CITY)

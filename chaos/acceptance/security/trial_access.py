@@ -1,11 +1,14 @@
 """Roles: every method for every role, journals by pattern, and a role that is taken away ends open streams."""
 
+import ssl
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPSConnection
 
 import grpc
 import pytest
-from kit import ALONE, Client, Cluster, Pki, Refused, expect_refusal, grant, is_denied, reason_of, succeeded, wait_for
+from kit import ALONE, Client, Cluster, Pki, Refused, expect_refusal, grant, is_denied, reason_of, run_tercet, succeeded, wait_for
 
 TABLE = (
     grant("svc/reader", "reader", journals=["pay-*"])
@@ -209,6 +212,7 @@ def trial(dir):
         a_limit_for_one(Client(cluster["a2"].client_port, credentials=Pki.credentials(cluster.pki.client(LIMITED))))
         took = a_role_that_ends(cluster, clients, apply)
         a_stolen_node_is_shut_out(cluster, apply, clients["human/operator"])
+        a_denial_has_to_reach_every_site(cluster, dir / "access.toml")
         operators_come_in_without_the_city(cluster)
         return f"{cells} cells of the matrix; an open tail ended {took * 1000:.0f} ms after its role"
 
@@ -241,6 +245,39 @@ def a_stolen_node_is_shut_out(cluster, apply, known):
     wait_for("nobody hears a2", is_lost)
 
 
+def scraped(node, who):
+    """The status code of the metrics page."""
+    certs = node.cluster.pki.dir / who.replace("/", "-")
+    context = ssl.create_default_context(cafile=certs / "node-ca.pem")
+    context.load_cert_chain(certs / "cert.pem", certs / "key.pem")
+    with closing(HTTPSConnection("127.0.0.1", node.metrics, context=context, timeout=20)) as connection:
+        connection.request("GET", "/metrics")
+        return connection.getresponse().status
+
+
+def a_denial_has_to_reach_every_site(cluster, file):
+    """The remote site is down, and would take over with the old table. Metrics follow the table, too."""
+    node, certs = cluster["b1"], cluster.pki.dir / "human-security"
+    assert [scraped(node, who) for who in ("human/operator", "svc/reader", "svc/writer", "svc/nobody")] == [200, 200, 403, 403]
+
+    def apply(toml, code):
+        file.write_text(toml)
+        done = run_tercet("access", "apply", file, "--endpoint", node.endpoint, "--certs", certs, code=code)
+        return done.stdout + done.stderr
+
+    before = file.read_text()
+    cluster.kill("c1")
+    apply(before + "# It takes nothing away.\n", 0)
+    denial = before + '\n[[denied]]\nwho = "svc/reader"\n'
+    assert "site west does not have it" in apply(denial, 6)
+    assert scraped(node, "svc/reader") == 403
+    assert "already" in apply(denial, 6)
+    cluster["c1"].start()
+    wait_for("the remote site has the table", lambda: "already" in (said := apply(denial, None)) and "in force, but" not in said)
+    assert scraped(cluster["c1"], "svc/reader") == 403
+    apply(before, 0)
+
+
 def operators_come_in_without_the_city(cluster):
     """Was: a node that started without a leader never knew the table, and let nobody take over."""
     cluster.kill("a1", "a2", "b1", "b2")
@@ -251,5 +288,6 @@ def operators_come_in_without_the_city(cluster):
         good, said = node.command("takeover", "--plan", certs=who)
         return said if good else None
 
-    assert "tercet takeover --confirm" in wait_for("the plan", lambda: plans("human-operator"), 40)
+    plan = wait_for("the plan", lambda: plans("human-operator"), 40)
+    assert "tercet takeover --confirm" in plan and "tercet access apply" in plan, plan
     assert not plans("svc-reader"), "the table is in force"

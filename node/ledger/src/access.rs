@@ -395,6 +395,28 @@ impl Table {
         self.grants_of(who).any(|grant| grant.roles.iter().any(|role| is_granted(grant, role)))
     }
 
+    /// Whether `next` refuses anything that this table allows, or asks for more approvals. A grant that is written in another way may count
+    /// as taken.
+    #[must_use]
+    pub fn loses_a_right_in(&self, next: &Self) -> bool {
+        let is_kept = |grant: &Grant| {
+            next.grants.iter().any(|other| other.who.includes(&grant.who) && other.includes(grant))
+        };
+        let counts = |table: &Self| {
+            let Counts { takeover, members, policy, access, drills } = table.approvals;
+            [takeover, members, policy, access, drills]
+        };
+        // Names that become one person can no longer approve each other's requests.
+        let is_new_alias = |grant: &Grant| {
+            let is_same = |old: &Grant| (&old.who, &old.person) == (&grant.who, &grant.person);
+            grant.person.is_some() && !self.grants.iter().any(is_same)
+        };
+        !next.denied_beyond(self).is_empty()
+            || !self.grants.iter().all(is_kept)
+            || next.grants.iter().any(is_new_alias)
+            || counts(self).into_iter().zip(counts(next)).any(|(before, after)| after > before)
+    }
+
     /// Whether `next` takes something away from somebody. A grant that is written in another way counts as taken.
     #[must_use]
     pub fn is_narrowed_by(&self, next: &Self, who: &Who) -> bool {
@@ -451,6 +473,24 @@ mod tests {
 
     fn who(name: &str) -> Who {
         name.parse().expect("a name")
+    }
+
+    #[test]
+    fn every_way_to_take_a_right_away_is_noticed() {
+        let table = Table::parse(TABLE).expect("valid");
+        for (from, to, loses) in [
+            ("svc/gateway-*", "svc/*", false),
+            (r#"["auditor"]"#, r#"["auditor", "monitor"]"#, false),
+            ("svc/gateway-*", "svc/gateway-1", true),
+            (r#""reader", "#, "", true),
+            (r#""interbank", "#, "", true),
+            ("takeover = 0", "takeover = 1", true),
+            (r#"["auditor"]"#, r#"["auditor"], person = "human/li.wei""#, true),
+            ("approvals =", "denied = [{ who = \"svc/gateway-1\" }]\napprovals =", true),
+        ] {
+            let next = Table::read(&TABLE.replace(from, to)).expect("a table");
+            assert_eq!(table.loses_a_right_in(&next), loses, "{to}");
+        }
     }
 
     #[test]

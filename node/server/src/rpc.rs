@@ -32,7 +32,7 @@ pub mod serve;
 mod settlement;
 mod stopping;
 
-pub(crate) use self::guard::may_scrape;
+pub(crate) use self::guard::{ensure_scraper, observes};
 pub(crate) use self::settlement::with_assessor;
 
 use std::cmp::Ordering;

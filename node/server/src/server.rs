@@ -192,7 +192,6 @@ impl Server {
             offload,
             keep_local_days,
             calendar,
-            restrict_metrics,
             unencrypted,
         } = options;
         let tables = TableOptions { filter_bytes: key_filter_bytes, ..TableOptions::default() };
@@ -271,7 +270,7 @@ impl Server {
         controller::start(&node, form_level);
         let mut tasks = JoinSet::new();
         let client_address = listeners.client_address;
-        serve_all(&mut tasks, &node, listeners, restrict_metrics)?;
+        serve_all(&mut tasks, &node, listeners)?;
         certs::keep(&mut tasks, &node);
         tasks.spawn(node.alarms.clone().keep(node.replica.clone(), calendar, node.stopping.clone()));
         Ok(Self { node, client_address, stopping, tasks })
@@ -408,12 +407,7 @@ async fn build_node(
     })
 }
 
-fn serve_all(
-    tasks: &mut JoinSet<()>,
-    node: &Arc<Node>,
-    listeners: Listeners,
-    restrict_metrics: bool,
-) -> Result<(), ServerError> {
+fn serve_all(tasks: &mut JoinSet<()>, node: &Arc<Node>, listeners: Listeners) -> Result<(), ServerError> {
     let stopped = |mut stop: watch::Receiver<bool>| async move {
         let _ = stop.wait_for(|stop| *stop).await;
     };
@@ -426,8 +420,7 @@ fn serve_all(
     if let Some(listener) = listeners.metrics {
         let doorway = Doorway::http1(listener, node.doors.metrics.clone())
             .secured(node.identity.certs(), Port::Metrics);
-        let filter = restrict_metrics.then_some::<telemetry::JournalFilter>(crate::rpc::may_scrape);
-        tasks.spawn(telemetry::serve_filtered(doorway, node.clone(), filter, stopped(node.stopping.clone())));
+        tasks.spawn(telemetry::serve(doorway, node.clone(), stopped(node.stopping.clone())));
     }
     Ok(())
 }

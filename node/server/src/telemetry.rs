@@ -6,24 +6,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Extension, Router};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use tercet_health::{Safety, Verdict};
+use tercet_proto::reason::Reason;
 use tercet_proto::tls::now_s;
 use tercet_proto::v1::{self, DurabilityClass};
 use tokio::task::JoinSet;
 
-use crate::doors::{Connection, Doorway, Visitor};
+use crate::doors::{Doorway, Visitor};
 use crate::epoch;
 use crate::metrics::{Metrics, resident_bytes};
 use crate::node::Node;
 use crate::placement::Class;
 use crate::replica::groups::Standing;
 use crate::room::free_bytes;
-use crate::safety;
+use crate::{rpc, safety};
 
 fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
@@ -218,29 +220,22 @@ const HEADER_PATIENCE: Duration = Duration::from_secs(5);
 const PAGE_PATIENCE: Duration = Duration::from_secs(20);
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// Serves `/metrics` until `stop` completes, with one request per connection.
+/// Serves `/metrics` until `stop` completes, with one request per connection. The access table decides who reads what.
 pub async fn serve(doorway: Doorway, node: Arc<Node>, stop: impl Future<Output = ()> + Send + 'static) {
-    serve_filtered(doorway, node, None, stop).await;
-}
-
-/// Decides whether the caller on a connection gets the metrics of a journal.
-pub(crate) type JournalFilter = fn(&Node, &Connection, &str) -> bool;
-
-/// Like [`serve`], without the journals that `filter` hides from the caller.
-pub(crate) async fn serve_filtered(
-    doorway: Doorway,
-    node: Arc<Node>,
-    filter: Option<JournalFilter>,
-    stop: impl Future<Output = ()> + Send + 'static,
-) {
     let page = move |Extension(Visitor(caller)): Extension<Visitor>| {
         let node = node.clone();
         async move {
-            let sees = |journal: &str| filter.is_none_or(|filter| filter(&node, &caller, journal));
-            node.metrics.page(|metrics| {
+            if let Err(refusal) = rpc::ensure_scraper(&node, &caller).await {
+                let is_denied = refusal.reason == Reason::PermissionDenied;
+                let code = if is_denied { StatusCode::FORBIDDEN } else { StatusCode::SERVICE_UNAVAILABLE };
+                return (code, refusal.message + "\n");
+            }
+            let page = node.metrics.page(|metrics| {
                 read_gauges(&node, metrics);
-                node.alarms.set_gauges(&node, metrics, sees);
-            })
+                node.alarms
+                    .set_gauges(&node, metrics, |journal| rpc::observes(&node, Some(&caller), journal));
+            });
+            (StatusCode::OK, page)
         }
     };
     serve_pages(doorway, Router::new().route("/metrics", get(page)), stop).await;

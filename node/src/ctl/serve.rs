@@ -77,9 +77,6 @@ pub(crate) struct ServeArgs {
     /// The calendar by which it raises alarms, such as for a missed cut-off; it is read again every few seconds
     #[arg(long, value_name = "FILE")]
     calendar: Option<PathBuf>,
-    /// Shows a journal's metrics only to the roles monitor and operator, and to those who may read the journal
-    #[arg(long)]
-    restrict_metrics: bool,
     /// Instead of exiting with 70 or 78, idles without ports and files until it is told to stop. For supervisors that restart after any exit
     #[arg(long)]
     hold_after_fatal: bool,
@@ -213,7 +210,6 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     options.migrate = args.migrate;
     options.reuse = reuse;
     options.calendar = args.calendar;
-    options.restrict_metrics = args.restrict_metrics;
     options.keys = keys;
     options.unencrypted = args.unencrypted;
     (options.offload, options.keep_local_days) = (offload, args.keep_local_days);

@@ -21,6 +21,10 @@ const APPROVAL: [&str; 2] = ["ask", "approved"];
 const SALVAGE: &str = "what is missing may be on the lost nodes' disks, and in the backup if there is one. Keep both: after the takeover, \
                        `tercet salvage` lists it from the directories, and with --from URL from the backup";
 
+/// The survivors cannot know of a table that never reached them, so a person has to.
+const ACCESS: &str = "the survivors may lack the current access table, and then a key that it denies works again. Get that table from a \
+                      security-admin, who runs `tercet access apply FILE` with it right after the takeover";
+
 /// Arguments of `tercet takeover`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("step").required(true).args(["plan", "confirm", "resume", "abort", "destroyed"])), after_help = "\
@@ -170,6 +174,7 @@ fn plan_json(plan: &v1::TakeoverPlan) -> serde_json::Value {
         "lost_epoch": plan.lost_epoch,
         "premises": PREMISES,
         "salvage": SALVAGE,
+        "access": ACCESS,
         "groups": plan.groups.iter().map(group).collect::<Vec<_>>(),
         "journals": plan.journals.iter().map(journal).collect::<Vec<_>>(),
     })
@@ -272,7 +277,7 @@ fn describe(plan: &v1::TakeoverPlan, without: &[String]) -> String {
             text += &format!("group {}: {line}\n", group.group);
         }
     }
-    text += &format!("premises: {PREMISES}\nsalvage: {SALVAGE}\n");
+    text += &format!("premises: {PREMISES}\nsalvage: {SALVAGE}\naccess: {ACCESS}\n");
     let columns = [Column::Text("journal"), Column::Number("entries"), Column::Text("chain hash")];
     let row =
         |one: &v1::TakeoverJournal| vec![one.journal.clone(), one.seq.to_string(), hex(&one.chain_hash)];

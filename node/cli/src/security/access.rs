@@ -2,24 +2,30 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_base::input;
 use tercet_clearing::Notice;
-use tercet_health::Safety;
+use tercet_health::{Safety, sites_without};
 use tercet_proto::client::Client;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
+use tokio::time::{Instant, sleep};
 
-use crate::common::approvals::{ApprovalArgs, call};
+use crate::common::approvals::{ApprovalArgs, call, who_in};
 use crate::common::checks;
 use crate::common::connect::EndpointArgs;
-use crate::common::exit::Failure;
-use crate::common::output::{notice, notify, print};
-use crate::common::views::{NodeView, ask_all};
+use crate::common::exit::{Exit, Failure};
+use crate::common::output::{even_unread, notice, notify, print};
+use crate::common::views::{NodeView, ask_all, gather};
 use tercet_ledger::access::unmatched::{self, Unmatched};
-use tercet_ledger::access::{Table, forcing_line};
+use tercet_ledger::access::{Act, Table, forcing_line};
+
+/// How long a table may take to reach every site, and the pause between two looks.
+const SPREAD_PATIENCE: Duration = Duration::from_secs(3);
+const SPREAD_PAUSE: Duration = Duration::from_millis(200);
 
 /// `tercet access VERB`.
 #[derive(Debug, Subcommand)]
@@ -76,7 +82,9 @@ Examples:
 
 Roles: reader, writer, deliverer and clearing-operator (they need journals), operator, security-admin, auditor, monitor. Whatever the table does not grant
 is refused, within a second also to connections that are open. Until there is a table, every certificate may do everything, and nothing needs
-an approval. docs/security.md says what else can stand in it.")]
+an approval. docs/security.md says what else can stand in it.
+
+A table that takes a right away is in force at once, but the exit code is 6 until every site has it. Repeat the command to check again.")]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -116,6 +124,13 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
             let client = args.endpoint.connect()?;
             let in_force = client.access().await?;
             let follows = in_force.version;
+            if is_repeated(&toml, &in_force)
+                && args.approval.reason().is_none()
+                && is_admin(&args.endpoint, &table)
+            {
+                even_unread(print(&format!("the access table is version {follows} already")))?;
+                return ensure_at_every_site(&client, &table, follows).await;
+            }
             let warned = warn_of_holders(&toml, &table, &in_force);
             let toml =
                 if args.force { format!("{}\n{}", toml.trim_end(), forcing_line(follows)) } else { toml };
@@ -138,9 +153,55 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
             for warning in now.warnings.iter().filter(|warning| !warned.contains(*warning)) {
                 notify(Notice::UnmatchedName, warning);
             }
-            print(&format!("the access table is version {} now", now.version))
+            even_unread(print(&format!("the access table is version {} now", now.version)))?;
+            if now.at_every_site {
+                return Ok(());
+            }
+            // A table that only grants may be late. But a site that lacks the one before it may lack a denial, too.
+            let old = Table::read(&in_force.toml).ok().filter(|_| follows > 0);
+            let only_grants = old.is_some_and(|old| !old.loses_a_right_in(&table));
+            ensure_at_every_site(&client, &table, if only_grants { follows } else { now.version }).await
         }
     }
+}
+
+/// Whether this text is in force already, with or without the line that has forced it.
+fn is_repeated(toml: &str, in_force: &v1::AccessTable) -> bool {
+    let is_forcing = |rest: &str| {
+        let version = rest.split_whitespace().find_map(|word| word.parse().ok());
+        version.is_some_and(|version| rest == forcing_line(version).trim())
+    };
+    let rest = in_force.toml.strip_prefix(toml.trim_end()).map(str::trim);
+    in_force.version > 0 && rest.is_some_and(|rest| rest.is_empty() || is_forcing(rest))
+}
+
+/// Whether the caller could replace this table. Anybody else gets the node's refusal.
+fn is_admin(endpoint: &EndpointArgs, table: &Table) -> bool {
+    endpoint.certs().is_none_or(|dir| who_in(dir).is_ok_and(|who| table.allows(&who, Act::Secure)))
+}
+
+/// Waits a moment for every site to hold this version.
+async fn ensure_at_every_site(client: &Client, table: &Table, version: u64) -> Result<(), Failure> {
+    let began = Instant::now();
+    let lacking = loop {
+        let lacking = gather(client).await.ok().and_then(|views| sites_without(&views, table, version));
+        if lacking.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(());
+        }
+        if began.elapsed() >= SPREAD_PATIENCE {
+            break lacking;
+        }
+        sleep(SPREAD_PAUSE).await;
+    };
+    let finding = lacking.map_or_else(
+        || "it cannot be told whether every site has it".to_owned(),
+        |sites| format!("site {} does not have it", sites.join(" and site ")),
+    );
+    let message = format!(
+        "the table is in force, but {finding}. After a takeover by a site without it, the rights that it takes away work again. Repeat this \
+         command when every site is back, and keep the file: it has to be applied again after such a takeover"
+    );
+    Err(Failure::new(Exit::InPart, message))
 }
 
 /// Warns of unmatched names before anybody signs the table, and returns the warnings. Only the node can check the names of journals.
@@ -187,6 +248,17 @@ mod tests {
     use clap::Args as _;
 
     use super::*;
+
+    #[test]
+    fn only_the_same_table_is_a_repetition() {
+        let forced = format!("a = 1\n{}", forcing_line(7));
+        for (in_force, is_same) in
+            [("a = 1", true), (&forced, true), ("a = 12", false), ("a = 1\nb = 2", false), ("", false)]
+        {
+            let table = v1::AccessTable { version: 9, toml: in_force.to_owned(), ..Default::default() };
+            assert_eq!(is_repeated("a = 1\n", &table), is_same, "{in_force}");
+        }
+    }
 
     /// Regression: the table in the help was refused.
     #[test]

@@ -142,18 +142,40 @@ pub(super) fn delivers(node: &Node, connection: Option<&Connection>, journal: &s
     judged(node, connection).is_none_or(|((_, who), table)| table.allows_in(who, Act::Deliver, journal))
 }
 
-/// Whether a caller is told of a journal's alarms: its readers are, and those who watch over the whole cluster.
-pub(super) fn observes(node: &Node, connection: Option<&Connection>, journal: &str) -> bool {
-    use crate::access::Role::{Monitor, Operator};
-    let watches = |((_, who), table): ((_, &Who), Arc<Table>)| {
-        table.grants(who, Monitor) || table.grants(who, Operator)
-    };
-    sees(node, connection, journal) || judged(node, connection).is_some_and(watches)
+/// Whether somebody watches over the whole cluster.
+fn watches(table: &Table, who: &Who) -> bool {
+    table.grants(who, Role::Monitor) || table.grants(who, Role::Operator)
 }
 
-/// Whether a scraper gets a journal's metrics from a node that restricts them.
-pub(crate) fn may_scrape(node: &Node, connection: &Connection, journal: &str) -> bool {
-    !is_denied(node, connection) && ensure_member(node).is_ok() && observes(node, Some(connection), journal)
+/// Whether a caller is told of a journal's alarms and metrics: its readers are, and those who watch over the whole cluster. A node whose
+/// table may be outdated tells nobody, because the caller may have been denied since.
+pub(crate) fn observes(node: &Node, connection: Option<&Connection>, journal: &str) -> bool {
+    let is_current = || *node.access_known.borrow() && ensure_member(node).is_ok();
+    let is_allowed = |((_, who), table): ((_, &Who), Arc<Table>)| {
+        watches(&table, who) || table.allows_in(who, Act::Read, journal)
+    };
+    connection.and_then(Connection::caller).is_none()
+        || is_current() && judged(node, connection).is_none_or(is_allowed)
+}
+
+/// Checks that a caller may read the metrics. Like a call, it waits for a node that has just started.
+///
+/// # Errors
+/// PERMISSION_DENIED. RECOVERING or NOT_A_MEMBER: this node cannot tell.
+pub(crate) async fn ensure_scraper(node: &Node, connection: &Connection) -> Result<(), Refusal> {
+    if connection.caller().is_none() {
+        return Ok(());
+    }
+    let mut known = node.access_known.subscribe();
+    if timeout(TABLE_PATIENCE, known.wait_for(|known| *known)).await.is_err() {
+        return Err(Refusal::new(Reason::Recovering, "", "this node does not know yet who may do what"));
+    }
+    if let Some((caller @ (_, who), table)) = judged(node, Some(connection))
+        && (is_denied(node, connection) || !(watches(&table, who) || table.allows(who, Act::Read)))
+    {
+        return Err(denied(node, caller, "read the metrics: that takes the role monitor"));
+    }
+    ensure_member(node)
 }
 
 /// Counts a request against its caller's limit.

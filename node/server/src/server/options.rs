@@ -29,8 +29,6 @@ pub struct StartOptions {
     pub keep_local_days: u32,
     /// The file of the calendar that alarms follow.
     pub calendar: Option<PathBuf>,
-    /// Whether the access table decides who sees a journal's metrics.
-    pub restrict_metrics: bool,
     /// Whether a plain data directory is intended, even if the node was encrypted before.
     pub unencrypted: bool,
 }
@@ -53,7 +51,6 @@ impl Default for StartOptions {
             offload: Backups::default(),
             keep_local_days: Self::KEEP_LOCAL_DAYS,
             calendar: None,
-            restrict_metrics: false,
             unencrypted: false,
         }
     }
