@@ -498,7 +498,8 @@ impl Group {
     }
 
     async fn last_checkpoint(&self) {
-        if self.state.is_closed() {
+        // The directory of a failed log may have been moved away, and a checkpoint would make another in its place.
+        if self.state.is_closed() || self.params.log.failure().is_some() {
             return;
         }
         if matches!(self.agreement(), Agreement::Outvoted(_)) {
