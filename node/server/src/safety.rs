@@ -15,7 +15,7 @@ use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::views::NodeView;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::Table;
 use crate::node::Node;
@@ -28,8 +28,8 @@ const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
 /// A probe waits so often, and so long each time, for the node to apply what was acknowledged. Kubernetes gives it a second.
 const PROBE_PAUSES: u32 = 6;
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
-/// A new access table is waited for so often, and so long each time, to reach every site.
-const SPREAD_PAUSES: u32 = 25;
+/// A new access table is waited for so long to reach every site, with this pause between two looks.
+const SPREAD_LIMIT: Duration = Duration::from_millis(500);
 const SPREAD_PAUSE: Duration = Duration::from_millis(20);
 
 /// The topology's nodes, of which only this one has a status.
@@ -124,7 +124,8 @@ pub(crate) async fn ensure_removable(node: &Node, group: u32, voter: u64) -> Res
 
 /// Waits a moment for a table to reach every site, and says whether it has. Runs on the leader of group 0.
 pub(crate) async fn reaches_every_site(node: &Node, table: &Table, version: u64) -> bool {
-    for _ in 0..SPREAD_PAUSES {
+    let began = Instant::now();
+    while began.elapsed() < SPREAD_LIMIT {
         if sites_without(&own_views(node, node.status()), table, version)
             .is_some_and(|sites| sites.is_empty())
         {

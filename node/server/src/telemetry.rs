@@ -25,7 +25,8 @@ use crate::node::Node;
 use crate::placement::Class;
 use crate::replica::groups::Standing;
 use crate::room::free_bytes;
-use crate::{rpc, safety};
+use crate::rpc;
+use crate::safety;
 
 fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)

@@ -114,8 +114,8 @@ const LAYERS: &[&str] = &[
     "safety",
     "controller",
     "status",
-    "telemetry",
     "rpc",
+    "telemetry",
     "server",
     "ctl",
 ];
