@@ -197,6 +197,7 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
     metrics.process.with_label_values(&["key_filter_cap_bytes"]).set(signed(told.key_filter_cap_bytes));
     let warnings = told.warnings.len() as u64;
     metrics.process.with_label_values(&["warnings"]).set(signed(warnings));
+    metrics.process.with_label_values(&["trial"]).set(i64::from(told.trial));
     metrics.process.with_label_values(&["epoch"]).set(signed(node.identity.epoch_number()));
     let takes_part = node.identity.epoch().standing == epoch::Standing::Member;
     metrics.process.with_label_values(&["takes_part_in_epoch"]).set(i64::from(takes_part));
