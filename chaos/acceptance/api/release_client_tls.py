@@ -10,6 +10,8 @@ import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from socketserver import BaseRequestHandler, ThreadingTCPServer
+from threading import Thread
 
 import pytest
 from kit import ROOT, Cluster, Pki
@@ -71,6 +73,11 @@ def trial(dir):
                 pass
             else:
                 raise AssertionError("a client has dialled the proxy")
+        # A node at its limit of connections closes a new one unread, as this port does.
+        with ThreadingTCPServer(("127.0.0.1", 0), BaseRequestHandler) as full:
+            Thread(target=full.serve_forever, daemon=True).start()
+            check([(f"127.0.0.1:{full.server_address[1]}", own, "limit of connections")], [*ADAPTERS, JAVA])
+            full.shutdown()
     # The cluster with TLS has set it.
     os.environ.pop("TERCET_CERTS", None)
     with Cluster(dir / "plain", tls=False) as cluster:

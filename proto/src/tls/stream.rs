@@ -19,6 +19,9 @@ use super::verify::{anywhere, in_words};
 /// A caller's connection, and who the caller is.
 pub type Accepted<S> = (ServedStream<S>, Shown);
 
+/// A node at its limit closes a connection unread. One that objects to anything about TLS says so first.
+const CLOSED: &str = "the node has closed the connection at once: it may be at its limit of connections";
+
 fn failed(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.into())
 }
@@ -63,7 +66,7 @@ pub(crate) async fn ensure_plain(stream: &TcpStream) -> io::Result<()> {
     const ALERT: u8 = 21;
     let mut first = [0];
     match (stream.peek(&mut first).await?, first) {
-        (0, _) => Err(failed("the other side has closed the connection without a word")),
+        (0, _) => Err(failed(CLOSED)),
         (_, [ALERT]) => Err(io::Error::new(io::ErrorKind::InvalidData, Mismatch::NoCertificates)),
         _ => Ok(()),
     }
@@ -111,7 +114,11 @@ async fn dial<S>(config: Arc<ClientConfig>, stream: S) -> io::Result<TlsStream<S
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    TlsConnector::from(config).connect(anywhere(), stream).await.map_err(explained)
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    TlsConnector::from(config).connect(anywhere(), stream).await.map_err(|error| match error.kind() {
+        BrokenPipe | ConnectionReset | UnexpectedEof => io::Error::new(error.kind(), CLOSED),
+        _ => explained(error),
+    })
 }
 
 /// Whether [`accept`] has failed because of the caller's certificate, or because the caller has shown none.

@@ -17,11 +17,11 @@ use tercet_proto::tls::{Certs, Port};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::either::Either;
 
 use super::secure::{Secure, Stage, Stream};
-use super::{Connection, Door, Full, origin};
+use super::{Connection, Door, Full, Origin, origin};
 
 /// Time limit for a caller's first bytes. After that the connection is closed.
 const GREETING_PATIENCE: Duration = Duration::from_secs(5);
@@ -31,6 +31,8 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 /// without a reason.
 const FAREWELLS_MAX: usize = 32;
 const FAREWELL_PATIENCE: Duration = Duration::from_secs(1);
+/// Refused connections are logged at most this often.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Bytes per read from a caller that has used up its allowance of abandoned calls: about a hundred calls.
 const LITTLE_BYTES: usize = 4 << 10;
 
@@ -75,6 +77,8 @@ pub struct Doorway {
     greeting_bytes: usize,
     backoff: Backoff,
     farewells: Arc<Semaphore>,
+    /// When a refused connection was last logged.
+    warned: Option<Instant>,
     /// None: this port speaks without TLS.
     secure: Option<Secure>,
 }
@@ -94,7 +98,15 @@ impl Doorway {
 
     fn new(listener: TcpListener, door: Arc<Door>, greeting_bytes: usize) -> Self {
         let farewells = Arc::new(Semaphore::new(FAREWELLS_MAX.min(door.bounds.connections.total / 4 + 1)));
-        Self { listener, door, greeting_bytes, backoff: Backoff::default(), farewells, secure: None }
+        Self {
+            listener,
+            door,
+            greeting_bytes,
+            backoff: Backoff::default(),
+            farewells,
+            warned: None,
+            secure: None,
+        }
     }
 
     /// Lets only callers in that prove who they are, if the node has certificates.
@@ -113,7 +125,8 @@ impl Doorway {
                     if self.backoff.succeeded() {
                         tracing::info!(port = self.door.port, "connections are accepted again");
                     }
-                    match self.door.enter(origin(remote, stream.local_addr().ok())) {
+                    let from = origin(remote, stream.local_addr().ok());
+                    match self.door.enter(from) {
                         Ok(place) => {
                             if let Err(error) = stream.set_nodelay(true) {
                                 tracing::debug!(%error, "TCP_NODELAY");
@@ -124,7 +137,7 @@ impl Doorway {
                             };
                             return Guest::new(stage, place, self.greeting_bytes);
                         }
-                        Err(full) => self.turn_away(stream, remote, full),
+                        Err(full) => self.turn_away(stream, remote, from, full),
                     }
                 }
                 Err(error) if is_of_one_connection(&error) => tokio::task::yield_now().await,
@@ -141,8 +154,17 @@ impl Doorway {
     }
 
     /// Closes a connection. Sends the reason first, unless too many callers are being told theirs.
-    fn turn_away(&self, stream: TcpStream, remote: SocketAddr, full: Full) {
-        tracing::debug!(port = self.door.port, %remote, %full, "a connection is refused");
+    fn turn_away(&mut self, stream: TcpStream, remote: SocketAddr, from: Origin, full: Full) {
+        if self.warned.is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL) {
+            self.warned = Some(Instant::now());
+            let Door { port, bounds, counts, .. } = &*self.door;
+            let (limit, count) = match full {
+                Full::Origin => (bounds.connections.of(from), &counts.refused_address),
+                Full::Door => (bounds.connections.total, &counts.refused_total),
+            };
+            let count = count.load(Ordering::Relaxed);
+            tracing::warn!(port, %remote, limit, count, "a connection is refused at the limit of connections: {full}");
+        }
         // Through TLS it would cost more than the connection.
         let is_readable = self.secure.is_none();
         let farewell = is_readable.then(|| self.farewells.clone().try_acquire_owned().ok()).flatten();

@@ -139,6 +139,27 @@ async fn a_connection_ends_with_the_first_certificate_that_its_caller_needs() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_beyond_the_limit_of_connections_does_not_blame_tls() {
+    let mut topology = three_nodes();
+    (topology.limits.client_connections, topology.limits.client_connections_per_address) = (1, 1);
+    let mut secured = Secured::not_started(topology);
+    secured.start_node("a1").await;
+    let (at, certs) = (secured.address("a1"), secured.certs("svc/a"));
+    let dial = || async { connect(&certs.current(), TcpStream::connect(&at).await?, None).await };
+    let mut held = Vec::new();
+    let heard = loop {
+        match dial().await {
+            Ok(_) if !held.is_empty() => panic!("a second connection is taken"),
+            Ok(connection) => held.push(connection),
+            Err(error) => break error.to_string(),
+        }
+    };
+    assert!(heard.contains("limit of connections") && !heard.to_lowercase().contains("tls"), "{heard}");
+    drop(held);
+    secured.stop().await;
+}
+
 /// It is definite, and nobody waits for the deadline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_hears_when_only_one_side_speaks_tls() {

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 )
 
@@ -50,6 +51,10 @@ func tlsCause(ctx context.Context, endpoint string, config *tls.Config) string {
 	}
 	tried.NextProtos = []string{"h2"}
 	secured, err := (&tls.Dialer{Config: tried}).DialContext(ctx, "tcp", endpoint)
+	// A node at its limit closes a connection unread. One that objects to anything about TLS says so first.
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
+		return endpoint + " has closed the connection at once: it may be at its limit of connections"
+	}
 	if err == nil {
 		defer secured.Close()
 		if config == nil {

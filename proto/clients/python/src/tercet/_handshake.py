@@ -10,6 +10,7 @@ from pathlib import Path
 from tercet._certificates import CERT, KEY, NODE_CA
 
 NO_CERTIFICATE = "the node speaks TLS, and this client has no certificate: give it `certs`"
+CLOSED = "the node has closed the connection at once: it may be at its limit of connections"
 #: What the node's alert means, by the end of OpenSSL's name for it.
 ALERTS = {
     "ALERT_CERTIFICATE_EXPIRED": "it has expired, or is not valid yet by the node's clock",
@@ -19,6 +20,10 @@ ALERTS = {
 }
 
 
+class _Closed(Exception):
+    """A node at its limit closes a connection unread. One that objects to anything about TLS says so first."""
+
+
 def _shake(endpoint: str, context: ssl.SSLContext, seconds: float) -> None:
     end = time.monotonic() + seconds
     host, _, port = endpoint.rpartition(":")
@@ -26,7 +31,11 @@ def _shake(endpoint: str, context: ssl.SSLContext, seconds: float) -> None:
     context.set_alpn_protocols(["h2"])
     with socket.create_connection((host, int(port)), seconds) as plain:
         plain.settimeout(max(end - time.monotonic(), 0.001))
-        with context.wrap_socket(plain, server_hostname=host) as secured:
+        try:
+            secured = context.wrap_socket(plain, server_hostname=host)
+        except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ConnectionResetError, BrokenPipeError):
+            raise _Closed from None
+        with secured:
             if context.verify_mode == ssl.CERT_NONE:
                 return
             # In TLS 1.3, the verdict on the client's certificate comes after the handshake.
@@ -45,6 +54,8 @@ def cause(endpoint: str, directory: Path | None, seconds: float) -> str:
             context.load_cert_chain(directory / CERT, directory / KEY, password="")
         _shake(endpoint, context, seconds)
         return NO_CERTIFICATE if directory is None else ""
+    except _Closed:
+        return CLOSED
     except ssl.SSLCertVerificationError as error:
         return f"the node's certificate is not accepted: {error.verify_message} (trusted: {directory}/{NODE_CA})"
     except ssl.SSLError as error:

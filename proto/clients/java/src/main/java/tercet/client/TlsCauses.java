@@ -37,9 +37,9 @@ final class TlsCauses {
       return "the node speaks only TLS, and this client has no certificate: " + text;
     }
     if (plain.contains("closed") || plain.contains("connection reset") || plain.contains("broken pipe")) {
-      return text + (hasCertificates
-          ? ": if the node is running, it speaks no TLS or does not accept this client's certificate"
-          : ": if the node is running, it may speak only TLS, and this client has no certificate");
+      return hasCertificates
+          ? "the node has closed the connection: it may be at its limit of connections, and its log has the cause"
+          : text + ": if the node is running, it may be at its limit of connections, or need a certificate";
     }
     return text;
   }
