@@ -47,7 +47,7 @@ COMMANDS = {
         "recover --entries 500,1000 --lone 50 --batch 50 --payload 0 --only start,archive --brief --away 0.2",
     ),
     "age": ("age", "age --payments 2000,4000 --days 2,4"),
-    "overload": ("overload --callers 64 --batch 8000 --seconds 60", f"overload --callers 2 --batch 20 {BRIEF}"),
+    "overload": ("overload --tls on", f"overload --batch 20 --times 0.5 --min-rate 0 {BRIEF}"),
     "switch": ("switch --rounds 5", "switch --rounds 1 --callers 4 --seconds 3 --floor-seconds 0.1"),
     "security": ("switch --parts security --rounds 5", "switch --parts security --rounds 1 --callers 4 --seconds 3 --floor-seconds 0.1"),
     "large-day": (
@@ -378,15 +378,9 @@ def large_day(measured: Measurements) -> str:
 
 def overload(measured: Measurements) -> str:
     rows = Rows(measured, "overload")
-    lines = [
-        ["entries/s", rows["entries/s in overload"]],
-        ["throughput / that of 4 callers with batches of 1,000", rows["the second over the first"]],
-        ["slowest single payment", f"{rows['slowest single payment, s']} s"],
-        ["without a receipt", f"{rows['batches without a receipt']} batches, {rows['single payments without a receipt']} single payments"],
-        ["elections", rows["elections"]],
-        ["a node's peak memory", rows["a node's peak memory, MiB"] + " MiB"],
-    ]
-    return table(["in overload", "result"], lines)
+    columns = ["capacity, entries/s", "offered over capacity", "receipts over capacity", "booked entries with a receipt, %", "slowest single payment, s"]
+    sizes = zip(*(rows.all(f"# a request: {what}") for what in columns), strict=True)
+    return table(["entries a request", *columns], [[size[0][0], *(seen for _, seen in size)] for size in sizes])
 
 
 def costs(script: str, measured: Measurements) -> str:

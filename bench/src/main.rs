@@ -24,6 +24,7 @@ mod neighbours;
 mod nodes;
 mod nvme;
 mod outputs;
+mod overload;
 mod plot;
 mod preflight;
 mod progress;
@@ -55,10 +56,11 @@ use limits::LimitsArgs;
 use log::LogArgs;
 use neighbours::watched;
 use nvme::NvmeArgs;
+use overload::OverloadArgs;
 use progress::say;
 use recover::RecoverArgs;
 use recover::age::AgeArgs;
-use strain::{FiltersArgs, OverloadArgs};
+use strain::FiltersArgs;
 use sweep::SweepArgs;
 use switch::SwitchArgs;
 
@@ -120,7 +122,7 @@ enum Verb {
     Limits(LimitsArgs),
     /// How a node comes back as the ledger grows, and the cost of a lost or a new node
     Recover(RecoverArgs),
-    /// Far more batches than the cluster carries, with single payments beside them
+    /// Five times what the cluster carries, in requests of each size, with a single payer beside them
     Overload(OverloadArgs),
     /// Batches with memory for a tenth of the key filters, beside those with all
     Filters(FiltersArgs),
@@ -178,7 +180,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Switch(args) => switch::run(args),
         Verb::Limits(args) => limits::run(args),
         Verb::Recover(args) => recover::run(args),
-        Verb::Overload(args) => strain::overload(args),
+        Verb::Overload(args) => overload::run(args),
         Verb::Filters(args) => strain::filters(args),
         Verb::Age(args) => recover::age::run(args),
         Verb::Diff(args) => diff::run(args),

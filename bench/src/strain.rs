@@ -1,4 +1,4 @@
-//! `tercet-bench overload` and `filters`: a cluster beyond one of its limits, beside one within it.
+//! `tercet-bench filters`: a cluster with too little memory for its key filters, beside one with enough.
 //!
 //! Invariants: the two take turns, and each turn has a new cluster; a ratio is the median of the rounds, and every other figure their worst.
 
@@ -6,15 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use tercet_proto::client::{Client, ClientOptions};
-use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 use tercet_proto::v1;
 
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, note};
 use crate::figures::{Floor, ratio};
 use crate::guard::failures;
-use crate::load::{self, Case, Outcome, Pace, watched};
+use crate::load::{Case, Pace, watched};
 use crate::progress::print_as;
 use crate::settings::Setup;
 use crate::targets::{Row, Table};
@@ -22,8 +20,6 @@ use crate::work::WorkArgs;
 
 /// The load with which a cluster reaches its best rate.
 const BEST: (Pace, usize) = (Pace::Closed { clients: 4 }, 1_000);
-/// Single payments a second beside the overload. They are due whether or not earlier ones are answered.
-const SINGLES_PER_SECOND: f64 = 20.0;
 /// A ledger is filled in steps of this length.
 const FILL_STEP: Duration = Duration::from_secs(1);
 /// How long the nodes are asked for their status, and the pause in between. One that catches up may not answer at once.
@@ -31,7 +27,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_PAUSE: Duration = Duration::from_millis(200);
 const FILTER_BYTES_PER_KEY: u64 = 2;
 
-/// What both have in common.
+/// The load and the clusters.
 #[derive(Debug, Args)]
 struct Common {
     /// Alternating rounds
@@ -44,20 +40,6 @@ struct Common {
     /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-}
-
-/// Arguments of `tercet-bench overload`.
-#[derive(Debug, Args)]
-#[command(mut_arg("seconds", |seconds| seconds.default_value("60")))]
-pub(crate) struct OverloadArgs {
-    /// Callers with batches
-    #[arg(long, default_value_t = 64, value_name = "N")]
-    callers: usize,
-    /// Entries of each batch
-    #[arg(long, default_value_t = 8_000, value_name = "ENTRIES")]
-    batch: usize,
-    #[command(flatten)]
-    common: Common,
 }
 
 /// Arguments of `tercet-bench filters`.
@@ -81,10 +63,6 @@ struct Turn {
     /// Requests that have ended without a receipt, after all their attempts.
     failed: u64,
     first_error: Option<String>,
-    elections: u64,
-    peak_mebibytes: f64,
-    slowest_single_seconds: f64,
-    failed_singles: u64,
     /// The part of the filters that is in memory in the end.
     loaded: f64,
     floor: Option<Floor>,
@@ -138,30 +116,9 @@ pub(crate) fn terms(statuses: &[v1::NodeStatus]) -> u64 {
     statuses.iter().map(|status| status.groups.iter().map(|group| group.term).sum()).max().unwrap_or(0)
 }
 
-/// Sends single payments over a connection and on a thread of their own: making the batches keeps the other thread busy.
-fn singles(bed: &Bed, mut case: Case) -> impl FnOnce() -> Result<Outcome> + Send + use<> {
-    let endpoints: Vec<String> = bed.addresses.values().cloned().collect();
-    let options = ClientOptions { certs: bed.nodes.certs().cloned(), ..ClientOptions::default() };
-    // The storm is worst when it begins.
-    (case.warm_up, case.measured, case.work.unary) = (Duration::ZERO, case.warm_up + case.measured, true);
-    move || {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let recorder = load::recorder()?;
-            load::run(&case, &[Client::connect(endpoints, options)?], &recorder).await?;
-            Ok(recorder.outcome())
-        })
-    }
-}
-
 impl Common {
     /// Fills a new cluster with so many entries, and measures one load on it.
-    fn turn(
-        &self,
-        bed: &BedArgs,
-        fill: u64,
-        (pace, entries): (Pace, usize),
-        has_singles: bool,
-    ) -> Result<Turn> {
+    fn turn(&self, bed: &BedArgs, fill: u64) -> Result<Turn> {
         let work = &self.work;
         bed.run(work.entry_bytes(), async |bed: &mut Bed| {
             work.make_journals(bed.channels.first().context("no channel")?).await?;
@@ -178,16 +135,8 @@ impl Common {
                 filled += outcome.entries;
                 bed.nodes.check()?;
             }
-            let (case, terms_before) = (work.case(0, pace, entries), terms(&statuses(bed).await?));
-            let beside = work.case(1, Pace::Open { per_second: SINGLES_PER_SECOND }, 1);
-            let beside = has_singles.then(|| tokio::task::spawn_blocking(singles(bed, beside)));
+            let case = work.case(0, BEST.0, BEST.1);
             let outcome = watched(&case, &bed.channels).await?;
-            let mut turn = Turn::default();
-            if let Some(beside) = beside {
-                let beside = beside.await??;
-                turn.slowest_single_seconds = Duration::from_nanos(beside.appends.max()).as_secs_f64();
-                turn.failed_singles = beside.failed;
-            }
             bed.nodes.check()?;
             let after = statuses(bed).await?;
             let tables =
@@ -197,14 +146,11 @@ impl Common {
                 entries_per_second: ratio(outcome.in_time.1, case.measured.as_secs_f64()),
                 failed: outcome.failed,
                 first_error: outcome.first_error,
-                elections: terms(&after).saturating_sub(terms_before),
-                peak_mebibytes: bed.nodes.peak_mebibytes()?,
                 loaded: ratio(
                     sum(|one| one.loaded_filter_bytes),
                     ratio(sum(|one| one.filter_bytes).max(1), 1.0),
                 ),
                 floor: bed.floors.first().cloned(),
-                ..turn
             })
         })
     }
@@ -237,40 +183,14 @@ impl Common {
     }
 }
 
-/// Measures the overload beside the best rate, and prints the figures with their targets.
-pub(crate) fn overload(args: &OverloadArgs) -> Result<()> {
-    let OverloadArgs { callers, batch, common } = args;
-    if *callers == 0 || !(1..=MAX_REQUEST_ENTRIES).contains(batch) {
-        let why = anyhow::anyhow!("--callers: at least 1; --batch: from 1 to {MAX_REQUEST_ENTRIES}");
-        return Err(why.context(WrongUsage));
-    }
-    let overload = (Pace::Closed { clients: *callers }, *batch);
-    let rounds = common.rounds(|| {
-        Ok([common.turn(&common.bed, 0, BEST, false)?, common.turn(&common.bed, 0, overload, true)?])
-    })?;
-    let mut rows = rates(&rounds, ["entries/s of 4 callers, batches of 1,000", "entries/s in overload"], 0.8);
-    rows.extend([
-        Row::new("elections", worst(&rounds, |turn| ratio(turn.elections, 1.0))).at_most(0.0),
-        Row::new("a node's peak memory, MiB", worst(&rounds, |turn| turn.peak_mebibytes)).at_most(400.0),
-        Row::new("slowest single payment, s", worst(&rounds, |turn| turn.slowest_single_seconds))
-            .at_most(1.0),
-        Row::new("single payments without a receipt", worst(&rounds, |turn| ratio(turn.failed_singles, 1.0)))
-            .at_most(0.0),
-    ]);
-    common.print(rows, &rounds)?;
-    // Refusals are expected in overload, but not in the turns that it is compared with.
-    rounds.iter().try_for_each(|[easy, _]| easy.ensure_no_failures())
-}
-
 /// Measures batches with too little memory for the filters beside those with enough, and prints the figures with their target.
 pub(crate) fn filters(args: &FiltersArgs) -> Result<()> {
     let FiltersArgs { entries, part, common } = args;
     let bytes = entries.saturating_mul(FILTER_BYTES_PER_KEY) / part;
     let short =
         common.bed.with_serve_flags(vec![format!("--key-filter-mib={}", bytes.div_ceil(1 << 20).max(1))]);
-    let rounds = common.rounds(|| {
-        Ok([common.turn(&common.bed, *entries, BEST, false)?, common.turn(&short, *entries, BEST, false)?])
-    })?;
+    let rounds =
+        common.rounds(|| Ok([common.turn(&common.bed, *entries)?, common.turn(&short, *entries)?]))?;
     let mut rows = rates(&rounds, ["entries/s with all filters", "entries/s with a part"], 0.7);
     rows.push(Row::new("that part in the end", worst(&rounds, |turn| turn.loaded)));
     common.print(rows, &rounds)?;

@@ -36,6 +36,20 @@ pub(crate) struct Table {
     pub(crate) setup: Setup,
 }
 
+impl Table {
+    /// Fails if a figure has missed its target.
+    pub(crate) fn ensure_met(&self) -> anyhow::Result<()> {
+        let is_met = |row: &&Row| {
+            row.at_least.is_none_or(|limit| row.seen >= limit)
+                && row.at_most.is_none_or(|limit| row.seen <= limit)
+        };
+        let missed: Vec<_> =
+            self.rows.iter().filter(|row| !is_met(row)).map(|row| row.what.as_str()).collect();
+        anyhow::ensure!(missed.is_empty(), "targets are missed: {}", missed.join("; "));
+        Ok(())
+    }
+}
+
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let width = self.rows.iter().map(|row| row.what.len()).fold(44, usize::max);

@@ -362,6 +362,12 @@ impl Client {
         Ok(Self { combines: self.combines, ..Self::connect(vec![endpoint.to_owned()], options)? })
     }
 
+    /// This client's connection to an endpoint, for calls that it does not make itself.
+    #[doc(hidden)]
+    pub fn channel(&self, endpoint: &str) -> Result<Channel, ClientError> {
+        self.shared.router.channel(&router::Scheme::of(&self.shared.options).check(endpoint)?)
+    }
+
     /// A client of one endpoint that makes a single attempt for each call.
     #[doc(hidden)]
     pub fn without_retries(&self, endpoint: &str) -> Result<Self, ClientError> {

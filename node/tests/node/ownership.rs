@@ -21,6 +21,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "bench/src/compare*",
             // It makes calls that the client would split or combine, and chooses its own addresses.
             "bench/src/limits*",
+            "bench/src/overload/offer.rs",
             "chaos/src/clients/gateway.rs",
         ],
     ),
