@@ -246,7 +246,7 @@ reasons! {
     PlacementUnreachable "PLACEMENT_UNREACHABLE" Unavailable Definite SameRequest
         "The durability class cannot be reached now, or the budget for doing without the remote site is spent; nothing was appended.";
     Overloaded "OVERLOADED" ResourceExhausted Definite SameRequest
-        "The node holds as many requests, bytes or open files as it may; nothing was proposed.";
+        "The node cannot answer within the deadline, or holds as many requests, bytes or open files as it may; nothing was proposed.";
     CallerStalled "CALLER_STALLED" DeadlineExceeded Definite SameRequest
         "The caller sent no more of a request for too long, which was not taken, or took nothing of a stream of entries, which ends there.";
     DiskFull "DISK_FULL" ResourceExhausted Definite SameRequest

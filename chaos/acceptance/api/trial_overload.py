@@ -1,6 +1,7 @@
 """More large appends than a node keeps, by calls, streams and gzip, through the leader and a follower.
 
 What is refused is not in the journal, what has a receipt is, a stream keeps its order, and single payments are never refused.
+A flood of medium appends with short deadlines is refused before they pass.
 """
 
 from concurrent.futures import ThreadPoolExecutor
@@ -13,7 +14,8 @@ from kit import LONG_RTT_MS, Client, Cluster, Refused, eventually, expect_refusa
 
 CALLERS, ENTRIES, PAYLOAD = 18, 16, b"x" * 60_000
 ROUNDS = 5
-SHED = "wait for their turn"
+FLOOD = 1_000
+SHED, LATE = "wait for their turn", "too little of the deadline"
 
 
 def large(client: Any, name: str) -> Any:
@@ -42,6 +44,19 @@ def caller(node: Any, number: int) -> list[tuple[str, int | str]]:
     return [(request.entries[0].key, one) for request, one in zip(requests, said, strict=True)]
 
 
+def flood(node: Any) -> list[tuple[str, int | str]]:
+    """Sends more appends of 18 kB than the node books within their deadline. Returns those that have an answer, like `caller`."""
+    append, results = node.client.stub("Ledger", "Append"), []
+    requests = [node.client.entries("j", [f"flood-{node.name}-{number}-{at}" for at in range(200)]) for number in range(FLOOD)]
+    for request, call in [(request, append.future(request, timeout=1)) for request in requests]:
+        if (error := call.exception()) is None:
+            results.append((request.entries[0].key, call.result().receipts[0].seq))
+        elif Refused(error).reason == "OVERLOADED":
+            results.append((request.entries[0].key, error.details()))
+    assert any(LATE in str(said) for _, said in results), results
+    return results
+
+
 @pytest.mark.long
 def trial(dir: Path) -> str:
     with Cluster(dir, tail=f"[limits]\ninflight_bytes = {10 << 20}", rtt_ms=LONG_RTT_MS) as cluster:
@@ -59,6 +74,7 @@ def trial(dir: Path) -> str:
                     results += [result for one in running for result in one.result()]
             if shed := sum(SHED in str(said) for _, said in results):
                 break
+        results += flood(leader)
         stored = {one.entry.key: one.seq for one in leader.client.read("j", timeout=120)}
         for key, said in results:
             assert stored.get(key) == (said if isinstance(said, int) else None), (key, said, stored.get(key))

@@ -17,7 +17,6 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_replica::admission::LARGE_BYTES;
 use tercet_replica::raft::group::Group;
 use tercet_replica::replica::Replica;
 use tercet_replica::requests::answer::answer;
@@ -32,7 +31,7 @@ use tercet_replica::requests::turn::{geo_group, in_turn};
 use tercet_replica::requests::{
     Caller, Forward, ForwardBundle, Forwarded, StreamAnswer, Unanswered, balances, days, entries, read,
 };
-use tercet_replica::turns::Place;
+use tercet_replica::turns::{self, Place};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -286,14 +285,13 @@ impl Desk {
         Self { replica, caller: Caller { hops, author: None }, way }
     }
 
-    /// Waits for the turn of a client's large append, as the gRPC service does.
+    /// Waits for the turn of a client's append, as the gRPC service does.
     async fn turn_of(&self, request: &v1::AppendRequest) -> Result<Option<Place>, Refusal> {
-        let bytes = request.encoded_len();
-        let turns =
-            self.way.net.turns(self.way.node).filter(|_| bytes >= LARGE_BYTES && self.caller.hops == 0);
-        let Some((place, is_kept)) = turns.map(|turns| turns.enter(0, 0, bytes)) else { return Ok(None) };
-        place.called().await;
-        if is_kept { Ok(Some(place)) } else { Err(Refusal::new(Reason::Overloaded, "", "it was shed")) }
+        let Some(turns) = self.way.net.turns(self.way.node).filter(|_| self.caller.hops == 0) else {
+            return Ok(None);
+        };
+        let (bytes, patience) = (request.encoded_len(), None);
+        turns.take(turns::Message { connection: 0, bytes, patience, is_call: true }).await.map(Some)
     }
 
     pub(super) fn asker(&self) -> Asker {
@@ -340,7 +338,7 @@ fn appended(desk: Desk, request: v1::AppendRequest) -> Answer<v1::AppendResponse
         let (begun, groups) = (Instant::now(), desk.replica.groups.running());
         let (turn, geo) = (desk.turn_of(&request).await?, geo_group(&desk.replica, &request));
         let appending = pin!(append(&desk.replica, &desk.way, desk.caller, request.clone()));
-        let response = in_turn(turn, geo.as_deref(), appending).await?;
+        let response = in_turn(turn, geo.as_deref(), false, appending).await?;
         let holds = |group: &&Arc<Group>| group.state().ledger().journal(&request.journal).is_some();
         if let (Some(group), false) =
             (groups.iter().find(holds), desk.way.is_answered.load(Ordering::Relaxed))

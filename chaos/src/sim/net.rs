@@ -205,7 +205,7 @@ impl Net {
     /// Registers a node that runs from now on.
     pub fn open(&self, node: u64, door: Door) {
         let mut state = self.state();
-        state.turns.insert(node, Turns::new(door.replica.topology.limits.inflight_bytes));
+        state.turns.insert(node, Turns::for_topology(&door.replica.topology));
         state.doors.insert(node, door);
     }
 

@@ -8,7 +8,7 @@
 //! | `forward` | passes a request on over gRPC |
 //! | `append` | appends entries, creates journals |
 //! | `stream` | keeps the order of a stream's appends |
-//! | `turn` | how long a large append keeps its turn |
+//! | `turn` | how long an append keeps its turn |
 //! | `many` | the independent appends of one message |
 //! | `read`, `balances`, `entries` | journals and single entries; balances; streams of entries |
 //! | `clearing` | accounts, holds, sessions, positions |

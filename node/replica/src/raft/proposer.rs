@@ -82,6 +82,12 @@ impl Request {
         std::iter::once(self).chain(following.unwrap_or_default())
     }
 
+    /// Whether its client has gone. Nothing counts such a request any more, so they would pile up before those that are awaited.
+    fn is_abandoned(&self) -> bool {
+        let mut all = std::iter::once(self).chain(self.together.iter().flat_map(|it| &it.following));
+        all.all(|request| request.reply.is_closed() && request.command.is_clients())
+    }
+
     fn answer_not_leader(self) {
         // The client may have gone.
         self.and_following().for_each(|request| drop(request.reply.send(Proposed::NotLeader(None))));
@@ -322,7 +328,7 @@ impl Task {
             only_term = only_term.or(term);
             if term.is_some() && term != only_term {
                 request.answer_not_leader();
-            } else {
+            } else if !request.is_abandoned() {
                 let mut together = request.and_following();
                 while let Some(request) = together.next() {
                     let screened = match &refusal {

@@ -1,9 +1,9 @@
-//! Decides how long a large append keeps its turn.
+//! Decides how long an append keeps its turn.
 //!
 //! A turn stands for this node's work on a request. A request of class `city` is answered right after that work. One of class `geo` may
 //! then wait long for the remote site, and other requests must not wait for its turn meanwhile.
 //!
-//! Invariant: a request that only waits for another site holds no turn. Its memory is bounded by the share of `geo` in the admission.
+//! Invariant: a request that only waits for another site soon holds no turn. Its memory is bounded by the share of `geo` in the admission.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,14 +25,19 @@ pub fn geo_group(replica: &Replica, request: &v1::AppendRequest) -> Option<Arc<G
     replica.group_or_zero(&request.journal).filter(is_geo)
 }
 
-/// Carries out an append in its `turn`. `geo` is its group if it may wait for another site. Then the turn ends when the append is applied
-/// here, or has been passed on to the leader, which has turns of its own.
+/// Carries out an append in its `turn`. `geo` is its group if it may wait for another site. Then the leader ends the turn when the append is
+/// applied. Another node cannot see that, and nor can the leader if the append `may_queue` in its stream: such a turn counts for a short time.
 pub async fn in_turn<F: Future>(
     turn: Option<Place>,
     geo: Option<&Group>,
+    may_queue: bool,
     mut appending: Pin<&mut F>,
 ) -> F::Output {
-    if let Some(group) = geo.filter(|_| turn.is_some() && !Mutant::GeoKeepsTurn.is_planted()) {
+    if let (Some(place), Some(group)) = (&turn, geo.filter(|_| !Mutant::GeoKeepsTurn.is_planted())) {
+        if may_queue || !group.is_leader() {
+            place.travels();
+            return appending.await;
+        }
         tokio::select! {
             biased;
             answer = &mut appending => return answer,

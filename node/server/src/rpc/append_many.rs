@@ -111,7 +111,8 @@ pub(super) async fn append(
         connection.map(|connection| reserve_answer_bytes(connection, many.answer_bytes(), geo.is_some()));
     let room =
         room.transpose().inspect_err(|_| counts.iter_mut().flatten().for_each(CountedAppend::refused))?;
-    let answers = in_turn(turn, geo.as_deref(), pin!(many.append(&*node.peers, sender.is_retry))).await;
+    let answers =
+        in_turn(turn, geo.as_deref(), false, pin!(many.append(&*node.peers, sender.is_retry))).await;
     drop(places);
     for (answer, counted) in answers.iter().zip(counts) {
         match (answer, counted) {

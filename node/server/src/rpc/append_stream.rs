@@ -3,8 +3,8 @@
 //!
 //! Invariants: any other refusal is an answer like a receipt and does not end the stream; every request that was read is answered before
 //! the stream ends, and the stream ends successfully only after the client has closed its side; a message that cannot be decoded
-//! gets its own answer, and then the stream ends; at most [`APPENDS_AT_ONCE`] requests are in work, and no more are read meanwhile, or while a
-//! large one waits for its turn.
+//! gets its own answer, and then the stream ends; at most [`APPENDS_AT_ONCE`] requests are in work, and no more are read meanwhile, or while
+//! one waits for its turn.
 //! The stream has no task or channel of its own: it is driven by the code that sends the answers. If a client takes no answers, no
 //! more requests are read, but those that were read are still carried out (`in_work`).
 
@@ -35,28 +35,28 @@ use crate::requests::stream::StreamOrder;
 /// Maximum number of appends of one stream that are in work at the same time.
 const APPENDS_AT_ONCE: usize = 64;
 
-/// A request or its refusal, and its turn if it is large.
+/// A request or its refusal, and its turn.
 type Read = (Result<v1::AppendRequest, Refusal>, Option<Place>);
 
-/// The requests of a stream, small and large ones in their order.
+/// The requests of a stream, each in its turn.
 struct Requests {
     messages: Streaming<v1::AppendRequest>,
     sieved: Option<Sieved>,
     /// How many messages have been read.
     count: u64,
-    large: Option<BoxFuture<'static, Called<v1::AppendRequest>>>,
+    waiting: Option<BoxFuture<'static, Called<v1::AppendRequest>>>,
 }
 
 impl Requests {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Read, Status>>> {
         loop {
-            if let Some(large) = &mut self.large {
-                let called = ready!(large.poll_unpin(context));
-                self.large = None;
+            if let Some(waiting) = &mut self.waiting {
+                let called = ready!(waiting.poll_unpin(context));
+                self.waiting = None;
                 return Poll::Ready(Some(match called {
                     Called::Turn(request, turn) => Ok((Ok(request), Some(turn))),
-                    Called::Shed(refusal) => Ok((Err(refusal), None)),
-                    Called::Malformed(error) => Err(Status::internal(error.to_string())),
+                    Called::Refused(refusal) => Ok((Err(refusal), None)),
+                    Called::Malformed(status) => Err(status),
                 }));
             }
             let Some(request) = ready!(self.messages.poll_next_unpin(context)).transpose()? else {
@@ -64,8 +64,8 @@ impl Requests {
             };
             self.count += 1;
             let sieved = self.sieved.as_ref().filter(|_| request.entries.is_empty());
-            match sieved.and_then(|sieved| sieved.take(self.count - 1)) {
-                Some(large) => self.large = Some(large.called().boxed()),
+            match sieved.and_then(|sieved| Some((sieved, sieved.take(self.count - 1)?))) {
+                Some((sieved, arrived)) => self.waiting = Some(sieved.clone().called(arrived).boxed()),
                 None => return Poll::Ready(Some(Ok((Ok(request), None)))),
             }
         }
@@ -101,7 +101,7 @@ where
 {
     let (in_work, stopping) = (InWork::new(connection), Stopping::new(stopping));
     let mut appends = Appends {
-        requests: Some(Requests { messages, sieved, count: 0, large: None }),
+        requests: Some(Requests { messages, sieved, count: 0, waiting: None }),
         order,
         in_work,
         room,

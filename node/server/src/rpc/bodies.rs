@@ -31,6 +31,7 @@ use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 
 use super::bulk::{self, Sieve, Sieved, Turns};
+use super::deadline::deadline_in;
 use super::refuse;
 pub use crate::doors::Visitor;
 use crate::doors::{Connection, Full, Held, overloaded};
@@ -48,7 +49,7 @@ pub struct BodiesLayer {
     message_bytes_max: u32,
     /// The paths of the methods whose request is a stream.
     streaming: Arc<[String]>,
-    /// The turns of the port's large appends, and whether it is the port for nodes.
+    /// The turns of the port's appends, and whether it is the port for nodes.
     turns: Option<(Arc<Turns>, bool)>,
 }
 
@@ -59,7 +60,7 @@ impl BodiesLayer {
         Self { message_bytes_max, streaming: streaming_methods().into(), turns: None }
     }
 
-    /// The same with large appends taking turns. Those of nodes come in pieces, and their service asks for the turn.
+    /// The same with appends taking turns. Those of nodes come in pieces, and their service asks for the turn.
     pub(super) fn with_turns(self, turns: Arc<Turns>, is_peers: bool) -> Self {
         Self { turns: Some((turns, is_peers)), ..self }
     }
@@ -120,10 +121,11 @@ where
         let mut sieve = None;
         match (&self.layer.turns, bulk::large_from(request.uri().path())) {
             (Some((turns, false)), Some(large_from)) => {
-                let sieved = Sieved::default();
+                let sieved =
+                    Sieved::new(turns.clone(), &connection, deadline_in(request.headers()), !is_stream);
                 request.extensions_mut().insert(sieved.clone());
                 reading.sieved_from = gzip.is_none().then_some(large_from);
-                sieve = Some((connection.clone(), (turns.clone(), large_from), sieved));
+                sieve = Some((connection.clone(), large_from, sieved));
             }
             (Some((turns, true)), _) if is_stream => drop(request.extensions_mut().insert(turns.clone())),
             _ => {}
@@ -145,7 +147,9 @@ where
                 None => body,
             };
             match sieve {
-                Some((connection, turns, sieved)) => Body::new(Sieve::new(body, connection, turns, sieved)),
+                Some((connection, large_from, sieved)) => {
+                    Body::new(Sieve::new(body, connection, large_from, sieved))
+                }
                 None => body,
             }
         });

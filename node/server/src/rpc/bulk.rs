@@ -1,9 +1,9 @@
-//! Lets the large appends of gRPC calls wait for their [`Turns`] as plain bytes. `sieve` takes them out of a request's body.
+//! Lets the appends of gRPC calls wait for their [`Turns`] as plain bytes. `sieve` takes them out of a request's body.
 //!
 //! A waiting message is always read to its end. A stream that is not read would use up the window of its connection, and so hold up the
 //! small requests and the admitted ones beside it.
 //!
-//! Invariants: a message is decoded only in its turn; one that is shed is never decoded, so its refusal is definite.
+//! Invariants: a message is decoded only in its turn; one that is refused is never decoded, so its refusal is definite.
 
 mod sieve;
 
@@ -13,19 +13,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use prost::Message;
 use tercet_proto::census;
-use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_replica::turns::{self, Space};
 pub(super) use tercet_replica::turns::{Place, Turns};
-use tonic::Request;
+use tokio::time::Instant;
+use tonic::{Request, Status};
 
 pub(super) use self::sieve::Sieve;
 use crate::admission::LARGE_BYTES;
-use crate::doors::Held;
+use crate::doors::{Connection, Held};
 
 /// From this size on, a message with many requests is large. The clients combine single payments into messages of half of it at most.
-pub(super) const LARGE_MANY_BYTES: usize = 512 << 10;
+const LARGE_MANY_BYTES: usize = 512 << 10;
 
-/// The size from which the messages of a method are large. None: it appends nothing.
+/// The size from which the messages of a method are large: they are kept only if there is space. None: it appends nothing.
 pub(super) fn large_from(path: &str) -> Option<usize> {
     match path.strip_prefix("/tercet.v1.Ledger/")? {
         "Append" | "AppendStream" => Some(LARGE_BYTES),
@@ -39,84 +40,105 @@ fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A large message that has arrived.
-pub(super) struct Large {
-    place: Place,
-    /// The message, and its memory at the door. None: it was shed.
-    kept: Option<(Bytes, Held)>,
+/// A message that has arrived.
+pub(super) enum Arrived {
+    /// A large one has its space, and its memory at the door.
+    Kept(Bytes, Option<(Space, Held)>),
+    Shed(Space),
 }
 
-/// What has become of a large message.
+/// What has become of a message.
 pub(super) enum Called<T> {
     /// It is its turn.
     Turn(T, Place),
     /// It is refused without being decoded.
-    Shed(Refusal),
-    Malformed(prost::DecodeError),
+    Refused(Refusal),
+    Malformed(Status),
 }
 
-impl Large {
-    /// Waits for the message's turn, and decodes it.
-    pub(super) async fn called<T: Message + Default + 'static>(self) -> Called<T> {
-        self.place.called().await;
-        if let Some(Err(refusal)) = self.kept.as_ref().map(|(bytes, _)| census::check::<T>(bytes)) {
-            return Called::Shed(refusal);
-        }
-        match self.kept {
-            Some((bytes, _room)) => match T::decode(bytes) {
-                Ok(message) => {
-                    // Checking and hashing it take as long again.
-                    tokio::task::yield_now().await;
-                    Called::Turn(message, self.place)
-                }
-                Err(error) => Called::Malformed(error),
-            },
-            None => {
-                let why =
-                    "too many large requests wait for their turn; nothing was proposed, send it again now";
-                Called::Shed(Refusal::new(Reason::Overloaded, "", why))
-            }
-        }
-    }
-}
+/// The messages of one call. It travels in the request's extensions. In the body, an empty message stands for each.
+#[derive(Clone)]
+pub(super) struct Sieved(Arc<Call>);
 
-/// The large messages of one call, each with its number among all messages of the call. It travels in the request's extensions. In the body,
-/// an empty message stands for each.
-#[derive(Clone, Default)]
-pub(super) struct Sieved(Arc<Mutex<VecDeque<(u64, Large)>>>);
+struct Call {
+    turns: Arc<Turns>,
+    connection: usize,
+    deadline: Option<Instant>,
+    has_one_message: bool,
+    /// Each with its number among all messages of the call.
+    messages: Mutex<VecDeque<(u64, Arrived)>>,
+}
 
 impl Sieved {
+    pub(super) fn new(
+        turns: Arc<Turns>,
+        connection: &Arc<Connection>,
+        deadline: Option<Instant>,
+        has_one_message: bool,
+    ) -> Self {
+        let connection = Arc::as_ptr(connection).addr();
+        Self(Arc::new(Call { turns, connection, deadline, has_one_message, messages: Mutex::default() }))
+    }
+
     pub(super) fn of<T>(request: &Request<T>) -> Option<&Self> {
         request.extensions().get()
     }
 
-    fn push(&self, number: u64, large: Large) {
-        lock(&self.0).push_back((number, large));
+    fn push(&self, number: u64, arrived: Arrived) {
+        lock(&self.0.messages).push_back((number, arrived));
     }
 
-    /// The large message that the message with this number stands for, if it does.
-    pub(super) fn take(&self, number: u64) -> Option<Large> {
-        lock(&self.0).pop_front_if(|(first, _)| *first == number).map(|(_, large)| large)
+    /// The message that the one with this number stands for, if it does.
+    pub(super) fn take(&self, number: u64) -> Option<Arrived> {
+        lock(&self.0.messages).pop_front_if(|(first, _)| *first == number).map(|(_, arrived)| arrived)
+    }
+
+    /// Waits for a message's turn, and decodes it.
+    pub(super) async fn called<T: Message + Default + 'static>(self, arrived: Arrived) -> Called<T> {
+        let Call { ref turns, connection, deadline, has_one_message: is_call, .. } = *self.0;
+        let patience = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let (bytes, _memory) = match arrived {
+            Arrived::Kept(bytes, memory) => (bytes, memory),
+            Arrived::Shed(space) => {
+                space.until_refused(patience).await;
+                return Called::Refused(turns::too_many());
+            }
+        };
+        let message = turns::Message { connection, bytes: bytes.len(), patience, is_call };
+        let place = match turns.take(message).await {
+            Ok(place) => place,
+            Err(refusal) => return Called::Refused(refusal),
+        };
+        if let Err(refusal) = census::check::<T>(&bytes) {
+            return Called::Refused(refusal);
+        }
+        let decoded = match T::decode(bytes) {
+            Ok(decoded) => decoded,
+            Err(error) => return Called::Malformed(Status::internal(error.to_string())),
+        };
+        if message.bytes >= LARGE_BYTES {
+            // Checking and hashing it take as long again.
+            tokio::task::yield_now().await;
+        }
+        Called::Turn(decoded, place)
     }
 }
 
-/// Gives a call with a single message that message, in its turn if it is large.
+/// Gives a call with a single message that message, in its turn.
 ///
 /// # Errors
 /// OVERLOADED, REQUEST_TOO_LARGE, REQUEST_MALFORMED.
 pub(super) async fn in_turn<T: Message + Default + 'static>(
     request: &mut Request<T>,
 ) -> Result<Option<Place>, Refusal> {
-    let Some(large) = Sieved::of(request).and_then(|sieved| sieved.take(0)) else { return Ok(None) };
-    // Boxed, so that small requests do not carry its size.
-    match Box::pin(large.called()).await {
+    let Some(sieved) = Sieved::of(request).cloned() else { return Ok(None) };
+    let Some(arrived) = sieved.take(0) else { return Ok(None) };
+    match sieved.called(arrived).await {
         Called::Turn(message, place) => {
             *request.get_mut() = message;
             Ok(Some(place))
         }
-        Called::Shed(refusal) => Err(refusal),
-        Called::Malformed(error) => {
-            Err(super::named::broken_stream(&tonic::Status::internal(error.to_string())))
-        }
+        Called::Refused(refusal) => Err(refusal),
+        Called::Malformed(status) => Err(super::named::broken_stream(&status)),
     }
 }

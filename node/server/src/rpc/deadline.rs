@@ -11,7 +11,7 @@ use std::time::Duration;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tokio::time::Instant;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::{HeaderMap, Request, Response};
 use tower::{Layer, Service};
 
 use super::refuse;
@@ -29,6 +29,11 @@ fn parse_timeout(value: &str) -> Option<Duration> {
         "n" => Duration::from_nanos(count),
         _ => return None,
     })
+}
+
+/// The deadline of a call that begins now.
+pub(super) fn deadline_in(headers: &HeaderMap) -> Option<Instant> {
+    Instant::now().checked_add(parse_timeout(headers.get("grpc-timeout")?.to_str().ok()?)?)
 }
 
 /// The layer for deadlines.
@@ -66,9 +71,7 @@ where
     }
 
     fn call(&mut self, request: Request<In>) -> Self::Future {
-        let timeout = request.headers().get("grpc-timeout").filter(|_| !self.is_peers);
-        let timeout = timeout.and_then(|value| parse_timeout(value.to_str().ok()?));
-        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let deadline = if self.is_peers { None } else { deadline_in(request.headers()) };
         InTime { answer: self.inner.call(request), deadline }
     }
 }

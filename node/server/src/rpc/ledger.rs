@@ -199,7 +199,8 @@ impl LedgerService {
             room_for_receipts(Visitor::of(&request), request.get_ref(), geo.is_some()).map_err(refuse)?;
         let request = request.into_inner();
         let journal = request.journal.clone();
-        let appended = in_turn(turn, geo.as_deref(), pin!(append_counted(&self.node, caller, request))).await;
+        let appended =
+            in_turn(turn, geo.as_deref(), false, pin!(append_counted(&self.node, caller, request))).await;
         match (room, appended) {
             (Some(held), Ok(appended)) => {
                 let held = held.shrunk(appended.encoded_len());
@@ -223,7 +224,7 @@ impl LedgerService {
         let work = move |request: Result<v1::AppendRequest, Refusal>,
                          (place, turn): (Option<Held>, Option<Place>)| {
             let (service, order) = (service.clone(), of_stream.clone());
-            // That of a shed request is not known.
+            // That of a request without a turn is not known.
             let journal = request.as_ref().ok().map(|request| request.journal.clone());
             let geo = request.as_ref().ok().and_then(|request| geo_group(&service.node, request));
             let own_geo = geo.as_ref().map(|_| geo_in_work.clone());
@@ -245,6 +246,7 @@ impl LedgerService {
                 let answer = in_turn(
                     turn,
                     geo.as_deref(),
+                    true,
                     pin!(answer_counted(&service.node, &order, ticket, is_counted)),
                 )
                 .await;

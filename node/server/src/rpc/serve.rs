@@ -97,7 +97,7 @@ type Layers = Stack<GuardLayer, Stack<BodiesLayer, Stack<Naming, Stack<AnswersLa
 type Outermost = Stack<AttemptsLayer, Stack<DeadlineLayer, Stack<RefusalsLayer, Identity>>>;
 
 fn server(bounds: &Http2, guard: GuardLayer) -> Server<Layers> {
-    let turns = Turns::new(guard.node.replica.topology.limits.inflight_bytes);
+    let turns = Turns::for_topology(&guard.node.replica.topology);
     Server::builder()
         .layer(RefusalsLayer((!guard.is_peers).then(|| guard.node.clone())))
         .layer(DeadlineLayer { is_peers: guard.is_peers })

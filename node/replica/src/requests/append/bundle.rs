@@ -145,6 +145,12 @@ async fn forward<W: ForwardBundle>(
     };
     match said {
         Ok(said) => said,
+        // Sending them one by one would only add to the leader's load.
+        Err(Unanswered::Refused(refusal)) if refusal.reason == Reason::Overloaded => {
+            let result = Some(Ended::Refused(refusal.into_message()));
+            let answers = vec![v1::AppendStreamResponse { result, ..Default::default() }; requests.len()];
+            v1::PeerBundleAnswer { answers, ..Default::default() }
+        }
         Err(Unanswered::Refused(refusal)) if refusal.reason.outcome() == Outcome::Definite => {
             v1::PeerBundleAnswer::default()
         }

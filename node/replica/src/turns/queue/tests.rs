@@ -1,180 +1,191 @@
-//! The queue's decisions one by one, and a node under callers that repeat at once, in simulated time.
+//! The queue's decisions one by one, and a node under five times its capacity, in simulated time.
+
+use std::collections::VecDeque;
 
 use super::*;
 
-const LIMIT: usize = 64 * MIB;
+const MIB: usize = 1 << 20;
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// A message that arrives at once. Returns its place, and whether it is kept.
-fn send(queue: &mut Queue, (origin, mark): (usize, u64), bytes: usize, now: Duration) -> (u64, bool) {
-    let (id, is_kept) = queue.enter(origin, mark, bytes, now);
-    queue.arrived(id, now);
-    (id, is_kept)
+fn queue() -> Queue {
+    Queue::new(64 << 20, ms(30))
+}
+
+fn message(connection: usize, bytes: usize, patience_ms: Option<u64>) -> Message {
+    Message { connection, bytes, patience: patience_ms.map(ms), is_call: true }
+}
+
+/// The place of a message without a deadline.
+fn send(queue: &mut Queue, connection: usize, bytes: usize, now: Duration) -> u64 {
+    match queue.enter(message(connection, bytes, None), now) {
+        Verdict::Begins(id) | Verdict::Waits(id, _) => id,
+        refused => panic!("{refused:?}"),
+    }
 }
 
 #[test]
 fn the_window_follows_what_is_finished_in_time() {
-    // The window, the load, the time of the turn, and the next window.
-    let cases = [
-        (8 * MIB, 8 * MIB, 200, 8 * MIB),
-        (8 * MIB, 8 * MIB, 400, 7 * MIB),
-        (8 * MIB, 8 * MIB, 100, 10 * MIB),
-        (8 * MIB, 8 * MIB, 0, 10 * MIB),
-        (2 * MIB, 2 * MIB, 60_000, 2 * MIB),
-    ];
-    for (window, load, took, next) in cases {
-        assert_eq!(next_window(window, load, ms(took)), next, "{window}, {load}, {took} ms");
+    // In MiB and ms: the turn's cost, the load, its time, and the window that follows one of 8 MiB.
+    for (cost, load, took, next) in
+        [(4, 8, 200, 8), (4, 8, 400, 7), (4, 8, 100, 10), (4, 8, 0, 10), (1, 1, 50, 8)]
+    {
+        assert_eq!(next_window(8 << 20, cost << 20, load << 20, ms(took)), next << 20, "{load}, {took} ms");
     }
-}
-
-#[test]
-fn one_turn_or_a_window_of_bytes_begin_at_once() {
-    for (bytes, at_once) in [(4 * MIB, 1), (MIB, 2), (MIB / 2, 4), (MIB / 32, 64)] {
-        let mut queue = Queue::new(LIMIT);
-        for mark in 0..4 * at_once as u64 {
-            send(&mut queue, (1, mark), bytes, ms(0));
-        }
-        assert_eq!(queue.advance(ms(0)).len(), at_once, "of {bytes} bytes");
-    }
+    assert!(next_window(8 << 20, 300, 300, ms(2_000)) > 8_388_000, "one slow payment means little");
 }
 
 #[test]
 fn turns_that_wait_for_something_else_stop_counting() {
-    for (is_begun, counts_for) in [(true, TURN_MAX), (false, BEGIN_MAX)] {
-        let mut queue = Queue::new(LIMIT);
-        let ids: Vec<u64> = (0..3).map(|mark| send(&mut queue, (1, mark), MIB, ms(0)).0).collect();
-        assert_eq!(queue.advance(ms(0)), ids[..2]);
-        ids[..2].iter().filter(|_| is_begun).for_each(|id| queue.begin(*id, ms(0)));
-        assert!(queue.advance(counts_for - ms(1)).is_empty());
-        assert_eq!(queue.advance(counts_for), ids[2..]);
+    for (is_begun, travels, counts_for) in
+        [(false, false, BEGIN_MAX), (true, false, TURN_MAX), (true, true, ms(1_460))]
+    {
+        let mut queue = queue();
+        let ids = [0; 3].map(|_| send(&mut queue, 1, MIB - 256, ms(0)));
+        assert!(!is_begun || queue.begin(ids[0], ms(0)));
+        if travels {
+            queue.travels(ids[0], ms(0));
+        }
+        assert!(queue.advance(counts_for - ms(1)).is_empty() && !queue.begin(ids[1], ms(0)));
+        assert_eq!(queue.advance(counts_for), [ids[1]]);
+        ids.iter().for_each(|id| queue.leave(*id, counts_for));
+        assert!(queue.lines.is_empty() && queue.load + queue.waiting_cost + queue.waiting_lines == 0);
     }
 }
 
 #[test]
-fn a_shed_message_is_refused_when_there_is_room_and_keeps_its_place() {
-    let mut queue = Queue::new(4 * MIB);
-    let (kept, _) = queue.enter(1, 1, 3 * MIB, ms(0));
-    let (shed, is_kept) = send(&mut queue, (1, 2), 3 * MIB, ms(0));
-    assert!(!is_kept && queue.advance(ms(10)).is_empty());
-    queue.leave(kept, ms(20));
-    assert_eq!(queue.advance(ms(20)), [shed]);
-    queue.leave(shed, ms(20));
-    let (newcomer, is_kept) = send(&mut queue, (1, 3), 3 * MIB, ms(30));
-    assert!(!is_kept, "the room is kept for the one that was refused");
-    assert!(queue.enter(1, 2, 3 * MIB, ms(40)).1);
-    assert!(queue.advance(ms(3_029) + PAUSE_MAX).is_empty());
-    assert_eq!(queue.advance(ms(3_030) + PAUSE_MAX), [newcomer], "it hears before its attempt is over");
-    queue.advance(ms(3_030) + PAUSE_MAX + AWAY_MAX);
-    assert_eq!(queue.places.len(), 1, "who does not come back is forgotten");
+fn connections_and_sizes_do_not_wait_for_each_others_backlog() {
+    let mut queue = queue();
+    let flood = [0; 20].map(|_| send(&mut queue, 1, MIB, ms(0)));
+    assert!(matches!(queue.enter(message(1, 300, Some(5_000)), ms(0)), Verdict::Begins(_)));
+    let (smaller, other) = (send(&mut queue, 1, 40_000, ms(0)), send(&mut queue, 2, MIB, ms(0)));
+    queue.leave(flood[0], ms(1));
+    assert_eq!(queue.advance(ms(1)), [smaller, flood[1]]);
+    queue.leave(flood[1], ms(2));
+    assert_eq!(queue.advance(ms(2)), [other]);
 }
 
 #[test]
-fn messages_that_never_end_shut_out_no_other_origin() {
-    let mut queue = Queue::new(LIMIT);
-    let mut kept = |origin| (0..100).filter(|mark| queue.enter(origin, *mark, 4 * MIB, ms(0)).1).count();
-    assert_eq!([kept(1), kept(2), kept(3)], [16, 8, 5]);
-    let (id, _) = send(&mut queue, (4, 0), 4 * MIB, ms(0));
-    assert_eq!(queue.advance(ms(0)), [id]);
+fn neither_a_round_trip_nor_an_idle_nodes_slowness_refuses() {
+    // The cost in work beside each message, whether it travels, and whether a deadline of 100 ms is refused after turns of 90 ms.
+    for (beside, travels, is_refused) in [(0, false, false), (40_000, true, false), (40_000, false, true)] {
+        let mut queue = queue();
+        for now in (0..20).map(|round| ms(90 * round)) {
+            let id = send(&mut queue, 1, 10_000, now);
+            queue.begin(id, now);
+            if travels {
+                queue.travels(id, now);
+            }
+            queue.leave(id, now + ms(90));
+        }
+        send(&mut queue, 2, beside, ms(1_800));
+        let verdict = queue.enter(message(1, 10_000, Some(100)), ms(1_800));
+        assert_eq!(matches!(verdict, Verdict::TooLate(_)), is_refused, "{beside}, {travels}: {verdict:?}");
+    }
 }
 
-/// What callers have seen in a minute.
+#[test]
+fn what_waits_is_bounded_without_deadlines_too() {
+    let mut queue = Queue::new(4 << 20, ms(0));
+    let taken = (0..1_000).take_while(|_| queue.enter(message(1, 16 << 10, None), ms(0)) != Verdict::Full);
+    assert!((500..540).contains(&taken.count()));
+    assert!(matches!(queue.enter(message(2, 300, None), ms(0)), Verdict::Begins(_)));
+}
+
+/// What callers have seen, in entries and milliseconds.
 #[derive(Debug, Default)]
 struct Seen {
-    /// The part of the time in which the node has worked on something that it then answered, in percent.
-    useful_percent: u64,
-    answered: u64,
-    refused: u64,
-    /// From the first attempt to the answer.
-    slowest_ms: u64,
-    /// The most that a single payment would have waited behind the messages in work.
-    behind_ms: u64,
-    most_kept_bytes: usize,
+    booked: u64,
+    in_time: u64,
+    refused_at_once: u64,
+    refused_later: u64,
+    payer_ms: u64,
 }
 
-/// One node that works off `per_ms` bytes in a millisecond, in the order of the turns. Receiving a message costs a twentieth of that. Each
-/// caller sends its next message, or a refused one again, after 5 ms.
-fn simulate(callers: usize, bytes: usize, per_ms: usize) -> Seen {
-    const MINUTE_MS: u64 = 60_000;
-    #[derive(Clone, Copy, Default)]
-    struct Caller {
-        sends_at: Option<u64>,
-        first_sent: u64,
-        place: (u64, bool),
-        mark: u64,
-    }
-    let first = |mark| Caller { sends_at: Some(0), mark, ..Caller::default() };
-    let mut all: Vec<Caller> = (0..callers as u64).map(first).collect();
-    let (mut queue, mut seen) = (Queue::new(LIMIT), Seen::default());
-    let (mut in_work, mut receiving) = (VecDeque::<(usize, usize)>::new(), 0);
-    for now in (0..MINUTE_MS).step_by(5) {
-        for caller in all.iter_mut().filter(|caller| caller.sends_at.is_some_and(|at| at <= now)) {
-            (caller.sends_at, caller.place) = (None, send(&mut queue, (1, caller.mark), bytes, ms(now)));
-            receiving += bytes / 20;
+/// For 20 s, a node that books `per_ms` entries in a millisecond is offered `percent` of that, with deadlines of 5 s. A connection carries
+/// 256 calls. The others wait in the client, which does not take that off their deadlines. Connection 0 is that of a single payer.
+fn simulate(entries: u64, per_ms: u64, percent: u64, connections: usize) -> Seen {
+    let (mut queue, mut seen) = (queue(), Seen::default());
+    let mut unsent = vec![VecDeque::new(); connections + 1];
+    let mut open = vec![0; connections + 1];
+    // By place: the connection, when it was made, and by when it must be called.
+    let mut places = BTreeMap::new();
+    let (mut in_work, mut made, mut power) = (VecDeque::new(), 0, 0);
+    let size = |connection| if connection == 0 { 1 } else { entries };
+    for now in 0..20_000 {
+        while made * entries < now * per_ms * percent / 100 {
+            made += 1;
+            unsent[1 + usize::try_from(made).expect("small") % connections].push_back(now);
         }
-        for id in queue.advance(ms(now)) {
-            let number = all.iter().position(|caller| caller.place.0 == id).expect("somebody's place");
-            queue.begin(id, ms(now));
-            if all[number].place.1 {
-                in_work.push_back((number, bytes));
-            } else {
-                queue.leave(id, ms(now));
-                all[number].sends_at = Some(now + 5);
-                seen.refused += 1;
+        unsent[0].extend((now % 100 == 0).then_some(now));
+        let mut called = queue.advance(ms(now));
+        for (connection, unsent) in unsent.iter_mut().enumerate() {
+            while let Some(at) = unsent.pop_front_if(|_| open[connection] < 256) {
+                let bytes = usize::try_from(60 * size(connection)).expect("small");
+                let (id, latest) = match queue.enter(message(connection, bytes, Some(5_000)), ms(now)) {
+                    Verdict::Begins(id) => (id, None),
+                    Verdict::Waits(id, latest) => (id, latest),
+                    Verdict::TooLate(_) | Verdict::Full => {
+                        assert!(connection > 0, "the payer is refused");
+                        seen.refused_at_once += entries;
+                        continue;
+                    }
+                };
+                called.extend(latest.is_none().then_some(id));
+                open[connection] += 1;
+                places.insert(id, (connection, at, latest));
             }
         }
-        // Receiving and working share the processor.
-        let received = receiving.min(if in_work.is_empty() { 5 * per_ms } else { 5 * per_ms / 2 });
-        receiving -= received;
-        let mut power = 5 * per_ms - received;
-        while let Some((number, left)) = in_work.front_mut().filter(|_| power > 0) {
-            let done = power.min(*left);
-            (power, *left) = (power - done, *left - done);
-            if *left == 0 {
-                let caller = &mut all[*number];
-                queue.leave(caller.place.0, ms(now + 5));
-                seen.slowest_ms = seen.slowest_ms.max(now - caller.first_sent);
-                (caller.sends_at, caller.first_sent) = (Some(now + 5), now + 5);
-                caller.mark += callers as u64;
-                seen.answered += 1;
-                in_work.pop_front();
-            }
+        in_work.extend(called.into_iter().filter(|id| queue.begin(*id, ms(now))));
+        power = if in_work.is_empty() { 0 } else { power + per_ms };
+        while let Some(id) = in_work.pop_front_if(|id| power >= size(places[id].0)) {
+            let (connection, at, _) = places.remove(&id).expect("a place");
+            queue.leave(id, ms(now));
+            (power, open[connection]) = (power - size(connection), open[connection] - 1);
+            seen.booked += size(connection);
+            seen.in_time += if now - at < 5_000 { size(connection) } else { 0 };
+            seen.payer_ms = seen.payer_ms.max(if connection == 0 { now - at } else { 0 });
         }
-        let behind: usize = in_work.iter().map(|(_, left)| left).sum();
-        seen.behind_ms = seen.behind_ms.max((behind / per_ms) as u64);
-        let kept = all.iter().filter(|caller| caller.sends_at.is_none() && caller.place.1).count();
-        seen.most_kept_bytes = seen.most_kept_bytes.max(kept * bytes);
+        if now % 250 == 0 {
+            places.retain(|id, (connection, _, latest)| {
+                let stays = latest.is_none_or(|latest| ms(now) < latest) || in_work.contains(id);
+                if !stays {
+                    queue.leave(*id, ms(now));
+                    open[*connection] -= 1;
+                    seen.refused_later += entries;
+                }
+                stays
+            });
+        }
     }
-    let unanswered = all.iter().map(|caller| MINUTE_MS.saturating_sub(caller.first_sent));
-    seen.slowest_ms = unanswered.fold(seen.slowest_ms, u64::max);
-    seen.useful_percent = seen.answered * bytes as u64 * 100 / (per_ms as u64 * MINUTE_MS);
     seen
 }
 
 #[test]
-fn an_overloaded_node_keeps_its_rate_and_serves_everybody_in_time() {
-    // Batches of 8,000 with and without payload at 100,000 entries a second, at a third of that, and many smaller batches.
-    for (callers, bytes, per_ms) in
-        [(64, 3_000_000, 37_000), (64, 900_000, 11_000), (64, 3_000_000, 12_000), (256, 370_000, 37_000)]
-    {
-        let seen = simulate(callers, bytes, per_ms);
-        let round_ms = (callers * bytes / per_ms) as u64;
-        let case = format!("{callers} callers, {bytes} bytes, {per_ms} a ms: {seen:?}");
-        assert!(seen.useful_percent >= 80, "{case}");
-        assert!(seen.slowest_ms < 3 * round_ms / 2, "{case}");
-        assert!(seen.behind_ms < 600, "{case}");
-        assert!(seen.most_kept_bytes <= LIMIT + LIMIT / 4, "{case}");
+fn an_overloaded_node_keeps_its_rate_and_answers_what_it_books() {
+    // The entries of a request, the capacity in a millisecond, and the connections.
+    for (entries, per_ms, connections) in [
+        (1, 5, 32),
+        (30, 30, 32),
+        (300, 130, 1),
+        (300, 130, 4),
+        (300, 30, 32),
+        (2_000, 130, 4),
+        (8_000, 40, 16),
+    ] {
+        let seen = simulate(entries, per_ms, 500, connections);
+        let case = format!("{entries} entries, {per_ms} a ms, {connections} connections: {seen:?}");
+        assert!(seen.in_time * 100 >= seen.booked * 99 && seen.in_time >= per_ms * 19_000, "{case}");
+        assert!(seen.refused_later * 10 <= seen.refused_at_once && seen.payer_ms < 700, "{case}");
     }
 }
 
 #[test]
-fn ordinary_traffic_is_not_refused_however_slow_the_node_is() {
-    for (callers, bytes) in [(4, 370_000), (40, 370_000), (4, 4 * MIB), (256, 64 << 10)] {
-        for per_ms in [37_000, 1_000, 100] {
-            let seen = simulate(callers, bytes, per_ms);
-            assert!(seen.refused == 0 && seen.answered > 0, "{callers}, {bytes}, {per_ms}: {seen:?}");
-        }
+fn below_its_capacity_a_node_refuses_nothing() {
+    for (entries, per_ms) in [(1, 2), (30, 30), (300, 130), (8_000, 130), (8_000, 10)] {
+        let seen = simulate(entries, per_ms, 90, 4);
+        assert_eq!(seen.refused_at_once + seen.refused_later, 0, "{entries}, {per_ms}: {seen:?}");
     }
 }

@@ -1,8 +1,8 @@
-//! Takes the large messages out of a request's body, and leaves an empty message in the place of each.
+//! Takes the messages out of a request's body, and leaves an empty message in the place of each.
 //!
 //! The service finds them in [`Sieved`]. tonic would decode each at once, and keep a buffer of its size for as long as the stream lives.
 //!
-//! Invariants: small messages pass unchanged and in order; a large one is kept only with a place in the queue and memory at the door, and
+//! Invariants: empty and compressed messages pass unchanged; a large one is kept only with space and memory at the door, and
 //! otherwise read and dropped; a body that ends within a message is refused.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,7 +17,7 @@ use tercet_proto::refusal::Refusal;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::{Large, Place, Sieved, Turns};
+use super::{Arrived, Sieved, Space, Turns};
 use crate::doors::{Connection, Held};
 use crate::rpc::refuse;
 
@@ -31,17 +31,18 @@ enum At {
     /// Between two messages, or within a header of which these bytes have arrived.
     Header(Vec<u8>),
     /// So many bytes pass.
-    Small(usize),
-    Large(Arriving),
+    Passing(usize),
+    Taken(Arriving),
 }
 
-/// A large message that is being received.
+/// A message that is being received.
 struct Arriving {
     length: usize,
+    is_large: bool,
     left: usize,
     bytes: Vec<u8>,
-    /// None before [`MARK_BYTES`] have arrived. A message without memory is shed.
-    place: Option<(Place, Option<Held>)>,
+    /// Of a large one, once [`MARK_BYTES`] have arrived. A message without memory is shed.
+    place: Option<(Space, Option<Held>)>,
 }
 
 /// The body of a request that appends.
@@ -49,7 +50,6 @@ pub(in crate::rpc) struct Sieve {
     /// It has checked the length of each message, and sees that it makes progress.
     body: Body,
     connection: Arc<Connection>,
-    turns: Arc<Turns>,
     large_from: usize,
     sieved: Sieved,
     /// What has arrived and is not looked at yet.
@@ -63,21 +63,27 @@ impl Sieve {
     pub(in crate::rpc) fn new(
         body: Body,
         connection: Arc<Connection>,
-        (turns, large_from): (Arc<Turns>, usize),
+        large_from: usize,
         sieved: Sieved,
     ) -> Self {
         let (rest, at) = (Bytes::new(), At::Header(Vec::new()));
-        Self { body, connection, turns, large_from, sieved, rest, at, begun: 0 }
+        Self { body, connection, large_from, sieved, rest, at, begun: 0 }
     }
 
-    /// Begins a message. Returns its length if it is small. tonic refuses one with a flag.
+    /// Begins a message. Returns its length if it passes. tonic refuses one with a flag.
     fn begin(&mut self, [flag, length @ ..]: [u8; HEADER_BYTES]) -> Option<usize> {
         self.begun += 1;
         let length = u32::from_be_bytes(length) as usize;
-        if flag != 0 || length < self.large_from {
+        if flag != 0 || length == 0 {
             return Some(length);
         }
-        self.at = At::Large(Arriving { length, left: length, bytes: Vec::new(), place: None });
+        self.at = At::Taken(Arriving {
+            length,
+            is_large: length >= self.large_from,
+            left: length,
+            bytes: Vec::new(),
+            place: None,
+        });
         None
     }
 
@@ -87,26 +93,26 @@ impl Sieve {
             At::Header(header) => {
                 if let (true, Some(whole)) = (header.is_empty(), self.rest.first_chunk().copied()) {
                     match self.begin(whole) {
-                        Some(length) => self.at = At::Small(HEADER_BYTES + length),
+                        Some(length) => self.at = At::Passing(HEADER_BYTES + length),
                         None => self.rest.advance(HEADER_BYTES),
                     }
                     return None;
                 }
                 header.push(self.rest.get_u8());
                 let whole = *header.first_chunk()?;
-                self.at = At::Small(self.begin(whole)?);
+                self.at = At::Passing(self.begin(whole)?);
                 Some(Bytes::copy_from_slice(&whole))
             }
-            At::Small(left) => {
+            At::Passing(left) => {
                 let passed = self.rest.split_to(self.rest.len().min(*left));
                 *left -= passed.len();
                 Some(passed).filter(|passed| !passed.is_empty())
             }
-            At::Large(arriving) => {
+            At::Taken(arriving) => {
                 let piece = self.rest.split_to(self.rest.len().min(arriving.left));
-                let large = arriving.add(&piece, &self.connection, &self.turns)?;
-                self.sieved.push(self.begun - 1, large);
-                self.at = At::Small(0);
+                let arrived = arriving.add(&piece, &self.connection, &self.sieved.0.turns)?;
+                self.sieved.push(self.begun - 1, arrived);
+                self.at = At::Passing(0);
                 Some(Bytes::from_static(&[0; HEADER_BYTES]))
             }
         }
@@ -115,7 +121,13 @@ impl Sieve {
 
 impl Arriving {
     /// Adds a piece. Returns the message if it was the last one.
-    fn add(&mut self, piece: &[u8], connection: &Connection, turns: &Arc<Turns>) -> Option<Large> {
+    fn add(&mut self, piece: &[u8], connection: &Connection, turns: &Arc<Turns>) -> Option<Arrived> {
+        if !self.is_large {
+            self.bytes.reserve_exact(self.left);
+            self.bytes.extend_from_slice(piece);
+            self.left -= piece.len();
+            return (self.left == 0).then(|| Arrived::Kept(std::mem::take(&mut self.bytes).into(), None));
+        }
         self.left -= piece.len();
         if !matches!(self.place, Some((_, None))) {
             self.bytes.extend_from_slice(piece);
@@ -125,7 +137,7 @@ impl Arriving {
         {
             let mut mark = DefaultHasher::new();
             (self.length, first).hash(&mut mark);
-            let (place, is_kept) = turns.enter(connection.origin_id(), mark.finish(), self.length);
+            let (place, is_kept) = turns.reserve(connection.origin_id(), mark.finish(), self.length);
             let length = u32::try_from(self.length).ok().filter(|_| is_kept);
             let room = length.and_then(|length| connection.try_request_bytes(length));
             match room {
@@ -138,7 +150,10 @@ impl Arriving {
             self.place = Some((place, room));
         }
         let (place, room) = self.place.take_if(|_| self.left == 0)?;
-        Some(Large { place, kept: room.map(|room| (std::mem::take(&mut self.bytes).into(), room)) })
+        Some(match room {
+            Some(room) => Arrived::Kept(std::mem::take(&mut self.bytes).into(), Some((place, room))),
+            None => Arrived::Shed(place),
+        })
     }
 }
 
@@ -152,7 +167,7 @@ impl http_body::Body for Sieve {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
         loop {
-            if matches!(this.at, At::Small(0)) {
+            if matches!(this.at, At::Passing(0)) {
                 this.at = At::Header(Vec::new());
             }
             if !this.rest.is_empty() {
@@ -174,7 +189,7 @@ impl http_body::Body for Sieve {
             // The place and the memory of a message that is cut off are given back at once.
             let is_cut = match std::mem::replace(&mut this.at, At::Header(Vec::new())) {
                 At::Header(header) => !header.is_empty(),
-                At::Small(_) | At::Large(_) => true,
+                At::Passing(_) | At::Taken(_) => true,
             };
             if is_cut && !matches!(ended, Some(Err(_))) {
                 let cut = Refusal::new(Reason::RequestMalformed, "", "the request ends within a message");
@@ -188,6 +203,7 @@ impl http_body::Body for Sieve {
 #[cfg(test)]
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
+    use std::time::Duration;
 
     use http_body_util::{BodyExt, StreamBody};
     use prost::Message;
@@ -224,8 +240,8 @@ mod tests {
         let connection = door.enter(Origin::Address(IpAddr::V4(Ipv4Addr::LOCALHOST))).expect("room");
         let frame = |piece| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(piece)));
         let body = StreamBody::new(futures::stream::iter(bytes.chunks(piece).map(frame).collect::<Vec<_>>()));
-        let sieved = Sieved::default();
-        let sieve = Sieve::new(Body::new(body), connection, (turns.clone(), LARGE), sieved.clone());
+        let sieved = Sieved::new(turns.clone(), &connection, None, false);
+        let sieve = Sieve::new(Body::new(body), connection, LARGE, sieved.clone());
         (sieve.collect().await.map(|passed| passed.to_bytes()), sieved)
     }
 
@@ -235,17 +251,16 @@ mod tests {
         let sent =
             [request("a", 9), empty.clone(), request("b", 400), request("c", 900), request("d", 1), empty];
         let bytes: Vec<u8> = sent.iter().flat_map(framed).collect();
-        let is_large = |request: &v1::AppendRequest| request.encoded_len() >= LARGE;
-        let passes = |request| if is_large(request) { vec![0; HEADER_BYTES] } else { framed(request) };
-        let (door, turns) = (door(), Turns::new(1 << 20));
+        let is_taken = |request: &v1::AppendRequest| request.encoded_len() > 0;
+        let (door, turns) = (door(), Turns::new(1 << 20, Duration::ZERO));
         for piece in (1..40).chain([255, 256, 257, 420, bytes.len()]) {
             let (passed, sieved) = sieve(&door, &turns, &bytes, piece).await;
-            assert_eq!(passed.expect("no fault"), sent.iter().flat_map(passes).collect::<Vec<u8>>());
+            assert_eq!(passed.expect("no fault"), vec![0; sent.len() * HEADER_BYTES]);
             for (number, request) in (0..).zip(&sent) {
-                let large = sieved.take(number);
-                assert_eq!(large.is_some(), is_large(request), "message {number} in pieces of {piece}");
-                if let Some(large) = large {
-                    let called = large.called::<v1::AppendRequest>().await;
+                let taken = sieved.take(number);
+                assert_eq!(taken.is_some(), is_taken(request), "message {number} in pieces of {piece}");
+                if let Some(taken) = taken {
+                    let called = sieved.clone().called::<v1::AppendRequest>(taken).await;
                     assert!(matches!(called, Called::Turn(found, _) if found == *request));
                 }
             }
@@ -255,16 +270,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_shed_message_takes_no_memory_and_a_cut_one_is_refused() {
-        let (door, turns) = (door(), Turns::new(1_000));
+        let (door, turns) = (door(), Turns::new(1_000, Duration::ZERO));
         let (kept, shed) = (request("a", 800), request("b", 800));
         let bytes = [framed(&kept), framed(&shed)].concat();
         let (_, sieved) = sieve(&door, &turns, &bytes, 100).await;
         assert_eq!(door.held_bytes(), kept.encoded_len());
         drop(sieved.take(0));
-        let called = sieved.take(1).expect("a large one").called::<v1::AppendRequest>().await;
-        assert!(matches!(called, Called::Shed(refusal) if refusal.reason == Reason::Overloaded));
+        let called = sieved.clone().called::<v1::AppendRequest>(sieved.take(1).expect("a large one")).await;
+        assert!(matches!(called, Called::Refused(refusal) if refusal.reason == Reason::Overloaded));
         for cut in [1, 4, 5, 100, 700] {
-            let (passed, _) = sieve(&door, &Turns::new(1_000), &bytes[..cut], 100).await;
+            let (passed, _) = sieve(&door, &Turns::new(1_000, Duration::ZERO), &bytes[..cut], 100).await;
             let refusal = Refusal::from_status(&passed.expect_err("it is cut off")).expect("a reason");
             assert_eq!((refusal.reason, door.held_bytes()), (Reason::RequestMalformed, 0), "at {cut}");
         }

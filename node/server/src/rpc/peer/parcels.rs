@@ -12,6 +12,7 @@ use prost::Message;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::peer_forward_response::Result as Said;
 use tercet_proto::{census, v1};
+use tercet_replica::turns::{self, Turns};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Status, Streaming};
 
@@ -22,7 +23,6 @@ use crate::requests::Caller;
 use crate::requests::append::append_bundle;
 use crate::requests::turn::{geo_group, in_turn};
 use crate::rpc::bodies::Visitor;
-use crate::rpc::bulk::{LARGE_MANY_BYTES, Turns};
 use crate::rpc::{append, caller_of, refuse};
 
 /// Time limit for the next piece. After that the message is given up.
@@ -135,10 +135,16 @@ impl Forwarded {
         let message = next.ok().flatten()?;
         let came = Instant::now();
         let whole = self.gathered(message);
-        // A bundle of single payments cannot be told from a batch before it is decoded, so only its size decides.
         let turn = match (&whole, &self.turns) {
-            (Ok(Some(bytes)), Some(turns)) if bytes.len() >= LARGE_MANY_BYTES => {
-                Some(Box::pin(turns.of_forwarded(bytes.len())).await)
+            // The node that the client has asked has judged its deadline, by a time that includes this wait.
+            (Ok(Some(bytes)), Some(turns)) => {
+                let connection = self.parcel.connection.as_ref().map_or(0, |it| Arc::as_ptr(it).addr());
+                let message =
+                    turns::Message { connection, bytes: bytes.len(), patience: None, is_call: false };
+                match Box::pin(turns.take(message)).await {
+                    Ok(turn) => Some(turn),
+                    Err(refusal) => return Some(Err(refuse(refusal))),
+                }
             }
             _ => None,
         };
@@ -149,7 +155,7 @@ impl Forwarded {
                 let node = &self.service.node;
                 let geo = bundle.requests.iter().find_map(|request| geo_group(node, request));
                 let mut appending = Box::pin(append_bundle(node, &*node.peers, &self.caller, bundle));
-                Said::Bundle(in_turn(turn, geo.as_deref(), appending.as_mut()).await)
+                Said::Bundle(in_turn(turn, geo.as_deref(), false, appending.as_mut()).await)
             }
             Ok(Some(Whole::Append(request))) => {
                 self.pieces = None;
@@ -157,7 +163,7 @@ impl Forwarded {
                 // Boxed, so that the handling of each piece does not carry its size.
                 let mut appending =
                     Box::pin(append::append_counted(&self.service.node, self.caller.clone(), request));
-                match in_turn(turn, geo.as_deref(), appending.as_mut()).await {
+                match in_turn(turn, geo.as_deref(), false, appending.as_mut()).await {
                     Ok(appended) => Said::Appended(appended),
                     Err(status) => return Some(Err(status)),
                 }
