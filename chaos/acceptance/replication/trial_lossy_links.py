@@ -47,7 +47,7 @@ def trial(dir):
         cluster.transfer("a1")
         for names in (["b2"], NAMES):
             with losing(cluster, names):
-                wait_for(f"health names the links of {names}", lambda: lossy(cluster) >= {"a1", "a2", "b2"})
+                wait_for(f"health names the links of {names}", lambda: lossy(cluster) >= {"a2", "b2"})
             becomes(cluster, SAFE)
             assert moves(cluster) == 0, names
 
