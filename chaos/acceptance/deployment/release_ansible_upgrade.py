@@ -6,6 +6,7 @@ Invariant: each call of `tercet append` succeeds, in both classes, and every rep
 """
 
 import contextlib
+import json
 import os
 import shutil
 import threading
@@ -14,10 +15,17 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from kit.installation import ENV, boot, install_by_hand, package, payment_line
 from kit.machines import blocks_of, isolate
-from kit.playbooks import kill_after, pids, play, play_twice
+from kit.playbooks import kill_after, pids, play, play_twice, wait_until_safe
 
 CLASSES = ("city", "geo")
 BATCH = 20
+RAISE = """
+tercet certs client --ca safe/ca --out certs/recovery.1 human/recovery.1
+for class in city geo; do
+    tercet journal decide $class --accept-rules --floors unlimited --class $class --reason "the upgrade" --certs certs/clearing.1
+done
+tercet level raise --certs certs/recovery.1
+"""
 
 
 @contextlib.contextmanager
@@ -42,8 +50,11 @@ def load(ops):
         finally:
             ends.set()
     for name, payer in payers.items():
+        records = [json.loads(line) for line in ops.sh(ENV + f"tercet read --journal {name} --certs certs/audit.1").splitlines()]
+        paid = [record["entry"]["key"] for record in records if record["entry"]["kind"] == "PAYMENT" and not record.get("refused")]
+        assert payer.result() > 20 * BATCH and paid == [f"p-{number}" for number in range(payer.result())]
         said = ops.sh(ENV + f"tercet verify --journal {name} --certs certs/audit.1")
-        assert payer.result() > 20 * BATCH and said.count(f"ok: {payer.result():,} entries") == 6, said
+        assert said.count(f"ok: {len(records):,} entries") == 6, said
         print(f"class {name}: {payer.result()} payments, none failed", flush=True)
 
 
@@ -104,10 +115,11 @@ def trial(dir):
         done = {name: pid for name, pid in pids(nodes).items() if name in upgraded()}
         play_twice(ops, call)
         assert upgraded() == set(nodes) and done.items() <= pids(nodes).items() and runs(ops, "tercet-backup") == new
-        ops.sh(ENV + blocks_of("Replace the nodes", "upgrades")[1])
+        ops.sh(ENV + RAISE)
         play(ops, "deploy.yml", refusal="tercet_adopt")
         play(ops, "deploy.yml -e tercet_adopt=true")
     assert not any(list(node.disk.glob("*/KEY")) for node in nodes.values()), "nodes that have data get no key"
+    wait_until_safe(ops)
     ops.sh("systemctl start tercet-backup-verify")
     ops.sh("tercet restore drill --from /var/lib/tercet-backup --key-file safe/safe.key --scratch /var/lib/tercet/scratch")
     return "an upgrade that was killed twice, a way back, and the playbooks' adoption of the cluster"

@@ -73,16 +73,33 @@
       delegate_to: localhost
       become: false
 
+    # An attempt whose answer was lost may have used up the approval.
+    - name: See whether a failed attempt has taken the vote away
+      ansible.builtin.command:
+        argv: "{{ [tercet_program, 'member', 'list', '--json'] + tercet_connection }}"
+      register: tercet_members_after
+      changed_when: false
+      failed_when: false
+      when: tercet_declared.rc != 0
+      delegate_to: localhost
+      become: false
+
+    - name: Note whether it was refused
+      vars:
+        members: "{{ tercet_members_after.stdout_lines | default([]) | map('from_json') | selectattr('node', 'eq', inventory_hostname) }}"
+      ansible.builtin.set_fact:
+        tercet_is_refused: "{{ tercet_declared.rc != 0 and members | map(attribute='role') | unique != ['learner'] }}"
+
     # Otherwise a refusal would leave the cluster a node short.
     - name: Start the node again after a refusal
       ansible.builtin.systemd:
         name: "{{ tercet_unit }}"
         state: started
-      when: tercet_declared.rc != 0 and tercet_state in ['current', 'stale']
+      when: tercet_is_refused and tercet_state in ['current', 'stale']
 
     - name: End after a refusal
       ansible.builtin.assert:
-        that: tercet_declared.rc == 0
+        that: not tercet_is_refused
         fail_msg: "{{ tercet_declared.stderr }}"
         quiet: true
 
