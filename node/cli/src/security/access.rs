@@ -81,8 +81,8 @@ Examples:
   drills = 1
 
 Roles: reader, writer, deliverer and clearing-operator (they need journals), operator, security-admin, auditor, monitor. Whatever the table does not grant
-is refused, within a second also to connections that are open. Until there is a table, every certificate may do everything, and nothing needs
-an approval. docs/security.md says what else can stand in it.
+is refused, within a second also to connections that are open. `tercet init` applies the first table.
+docs/security.md says what else can stand in it.
 
 A table that takes a right away is in force at once, but the exit code is 6 until every site has it. Repeat the command to check again.")]
 pub(crate) struct ApplyArgs {
@@ -110,7 +110,7 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
                 return print(&json!({ "version": version, "toml": toml }).to_string());
             }
             match version {
-                0 => notice("there is no access table: every certificate may do everything"),
+                0 => notice("there is no access table: in a trial, every certificate may do everything"),
                 _ => notice(&format!("version {version}")),
             }
             print(toml.trim_end())

@@ -15,7 +15,7 @@ use crate::common::output::{hex, utc};
 use crate::common::views::NodeView;
 
 const PLAYBOOK: &str = "/usr/share/tercet/ansible/recover.yml";
-const JOIN: &str = "start the node with --join, which the service takes from TERCET_OPTIONS.";
+const JOIN: &str = "start the node, which joins the cluster. In a trial it needs --join.";
 
 /// The clusters in a store, each with the time of its newest restore point. The newest comes first. It blocks.
 pub(super) fn backed_up_clusters(url: &str) -> Result<Vec<(i64, ClusterId)>, Failure> {

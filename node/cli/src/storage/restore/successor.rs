@@ -72,12 +72,11 @@ impl Successor {
         match &self.access {
             Some(text) => Ok((Some(text.clone()), "The new cluster has the access table of --access.")),
             None if newest.version == 0 && !is_local && !self.topology.security.insecure => refused(
-                "this topology needs TLS, and without a table every client certificate may do everything"
-                    .into(),
+                "this topology needs TLS, and without a table no client certificate may do anything".into(),
             ),
             None if newest.version == 0 => Ok((
                 None,
-                "The new cluster has no access table: with TLS, every client certificate may do everything.",
+                "The new cluster has no access table: with TLS, it refuses every client until `tercet init` applies one, unless it is a trial.",
             )),
             // The older one may admit people who were shut out since, and the newer one may be an intruder's.
             None if !is_known => {
