@@ -16,7 +16,7 @@ fn main() {
         commit.unwrap_or_default().chars().take_while(char::is_ascii_hexdigit).take(7).collect();
     println!("cargo::rustc-env=TERCET_BUILT_FROM={}", if short.is_empty() { "unknown" } else { &short });
     let is_optimised = env::var("OPT_LEVEL").is_ok_and(|level| level != "0");
-    if let Some(warning) = compiler::warning(&rustc_version().unwrap_or_default(), is_optimised) {
+    if is_optimised && let Some(warning) = compiler::warning(&rustc_version().unwrap_or_default()) {
         println!("cargo::warning={warning}");
         println!("cargo::rustc-env=TERCET_COMPILER_WARNING={warning}");
     }

@@ -19,14 +19,14 @@ jobs:
     timeout-minutes: 120
     container:
       # .ci/run installs Debian 12's packages, as root.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The trials need io_uring, namespaces, packet filters and loop devices.
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -37,18 +37,17 @@ jobs:
       - name: Run the checks
         run: bash .ci/run --allow-missing-data
 
-  # The job above uses the oldest compiler that builds Tercet, which docs/deployment.md does not allow for production.
-  production-compiler:
+  # Some miscompilations show only in a release build.
+  release-build:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.98.1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
-      - name: Run the tests, and a scenario on optimised programs
+      - name: Run a scenario on optimised programs
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          cargo test --workspace --locked
           cargo build --workspace --release --locked
           target/release/tercet-chaos run chaos/scenarios/whole-story.toml --fail-on-skip

@@ -27,7 +27,7 @@ pub(crate) fn table(bytes: &[u8]) {
     let Some((length, table)) = bytes.split_first_chunk::<4>() else { return };
     let Ok(rows) = decode_table(table, u32::from_le_bytes(*length)) else { return };
     let mut again = vec![0; table.len()];
-    for (row, bytes) in rows.iter().zip(again.chunks_exact_mut(ROW_BYTES)) {
+    for (row, bytes) in rows.iter().zip(again.as_chunks_mut::<ROW_BYTES>().0) {
         row.encode(bytes);
     }
     assert_eq!(again, table);

@@ -13,7 +13,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_storage::index::{Index, IndexError};
 
 /// Longer than any of this takes.
@@ -233,7 +233,7 @@ fn a_writer_to_be_killed() {
     let Some(dir) = std::env::var_os(WRITER_DIR) else { return };
     let index = Index::open(Path::new(&dir)).unwrap();
     let first = batch_of(&index).map_or(0, |batch| batch + 1);
-    for batch in first.. {
+    for batch in first..u32::MAX {
         index.commit(changes(batch)).unwrap();
         println!("{COMMITTED}{batch}");
     }

@@ -148,7 +148,7 @@ impl fmt::Display for Report {
         writeln!(f, "{}", self.machine)?;
         writeln!(f, "five nodes, one-way delays as half the declared round trips; {}", self.timing)?;
         let mut table = Table::new();
-        table.load_preset(UTF8_FULL_CONDENSED).set_header([
+        table.load_style(UTF8_FULL_CONDENSED).set_header([
             "leader's zone lost by",
             "rounds",
             "gap min",

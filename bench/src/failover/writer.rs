@@ -102,7 +102,7 @@ impl Drop for Writer {
 
 async fn write(client: Client, state: Arc<Mutex<State>>, told: watch::Sender<Option<Instant>>) {
     let payload = Bytes::from(vec![0x5a; PAYLOAD_BYTES]);
-    for number in 1_u64.. {
+    for number in 1..u64::MAX {
         let request = v1::AppendRequest {
             journal: JOURNAL.to_owned(),
             entries: vec![entry(number, payload.clone())],

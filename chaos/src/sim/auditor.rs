@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_proto::canonical::{BodyView, CreationRecord, EntryView};
 use tercet_proto::v1::settlement::Stage;
 use tercet_proto::v1::{self, Consistency};

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_ledger::conversion::Choice;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -273,7 +273,7 @@ impl Client {
 
     /// Sometimes lets one participant pay another in the added currency.
     async fn pay(&mut self, journal: &v1::Journal, accounts: &Accounts) -> Result<(), Refusal> {
-        let two = accounts.values().map(String::as_str).choose_multiple(&mut self.random, 2);
+        let two = accounts.values().map(String::as_str).sample(&mut self.random, 2);
         if let (Ok(two), true) = (two.try_into(), has_added_currency(journal) && self.random.random()) {
             let amount = self.random.random_range(1..1_000);
             let payment = entries::payment(self.new_key(), &journal.business_date, two, amount);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_replica::raft::codec::decode_vote;
 use tercet_storage::LogDriver;
 use tercet_storage::archive::TermSpan;

@@ -9,7 +9,7 @@
 
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime, Role, Topology};
 

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_storage::disk::PowerLoss;
 use tercet_storage::mutants::Mutant;
 use tokio::time::{sleep, timeout};

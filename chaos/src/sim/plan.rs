@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 use tercet_proto::topology::{GroupSettings, Topology};
 

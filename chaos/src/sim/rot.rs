@@ -5,7 +5,7 @@
 //! because damage to them cannot be told from an interrupted write (the stated residue of G8). The seed chooses the bit.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tercet_replica::raft::codec::decode_vote;

@@ -100,7 +100,7 @@ impl Standings {
         self.scope.spawn(async move {
             let watched = async {
                 let mut tables = 0;
-                for round in 0_u32.. {
+                for round in 0..u32::MAX {
                     let now = group.state().ledger().tables().list().len();
                     if now < std::mem::replace(&mut tables, now) {
                         witness.count(Counted::Merge);

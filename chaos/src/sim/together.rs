@@ -2,7 +2,7 @@
 //!
 //! Invariant: this part is drawn from the seed by its own generator, so that it does not change the other draws.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 

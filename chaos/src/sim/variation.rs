@@ -4,7 +4,7 @@
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_storage::mutants::Mutant;
 
 const LARGE_PAYLOAD_BYTES: usize = 9_000;

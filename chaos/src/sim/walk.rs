@@ -21,7 +21,7 @@ mod transfer;
 use std::path::Path;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_clearing::Context;
 use tercet_storage::mutants::Mutant;
 

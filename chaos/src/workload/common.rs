@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::Entry;
@@ -111,7 +111,7 @@ impl Common {
     }
 
     /// One of the entries that were sent last and that fit.
-    pub(super) fn choose(&self, random: &mut impl Rng, fits: impl Fn(&Entry) -> bool) -> Option<Entry> {
+    pub(super) fn choose(&self, random: &mut impl RngExt, fits: impl Fn(&Entry) -> bool) -> Option<Entry> {
         let sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
         sent.iter().filter(|entry| fits(entry)).choose(random).cloned()
     }

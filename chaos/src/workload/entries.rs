@@ -3,7 +3,7 @@
 //! Invariants: every entry is valid; some break the journal's rules (a limit, a date that has ended, a payment that was reversed before), and
 //! the checker knows which.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tercet_proto::canonical::EntryHasher;
 use tercet_proto::limits::{NO_CEILING, NO_FLOOR};
@@ -97,7 +97,12 @@ pub(super) fn opening() -> Vec<v1::Entry> {
 }
 
 /// A valid entry under this key.
-pub(super) fn entry(key: String, payload_bytes: usize, common: &Common, random: &mut impl Rng) -> v1::Entry {
+pub(super) fn entry(
+    key: String,
+    payload_bytes: usize,
+    common: &Common,
+    random: &mut impl RngExt,
+) -> v1::Entry {
     let references = random
         .random_ratio(1, 4)
         .then(|| v1::References { end_to_end_id: format!("E2E/{key}"), ..v1::References::default() });
@@ -150,7 +155,7 @@ pub(super) fn entry(key: String, payload_bytes: usize, common: &Common, random: 
 }
 
 /// Declares an account or changes it: its limits in one currency, or its status.
-fn rule(common: &Common, random: &mut impl Rng) -> AccountRule {
+fn rule(common: &Common, random: &mut impl RngExt) -> AccountRule {
     let undeclared = (WALLETS..ACCOUNTS.len()).find(|at| !common.is_declared(ACCOUNTS[*at]));
     let mut rule = declaration(undeclared.unwrap_or_else(|| random.random_range(0..ACCOUNTS.len())));
     // Some declare an account again. That is refused, unless the first declaration was.
@@ -171,7 +176,7 @@ fn rule(common: &Common, random: &mut impl Rng) -> AccountRule {
 }
 
 /// Makes an entry that is about one that was sent before: its link and postings. False: there is none that fits.
-fn is_about(entry: &mut v1::Entry, relation: Relation, common: &Common, random: &mut impl Rng) -> bool {
+fn is_about(entry: &mut v1::Entry, relation: Relation, common: &Common, random: &mut impl RngExt) -> bool {
     let fits = |target: &v1::Entry| match relation {
         Relation::Posts | Relation::Voids => target.kind() == Kind::Hold,
         _ => matches!(target.kind(), Kind::Payment | Kind::Adjustment | Kind::Post),
@@ -202,7 +207,7 @@ fn is_about(entry: &mut v1::Entry, relation: Relation, common: &Common, random: 
     true
 }
 
-fn transfer(postings: &mut Vec<v1::Posting>, common: &Common, random: &mut impl Rng) {
+fn transfer(postings: &mut Vec<v1::Posting>, common: &Common, random: &mut impl RngExt) {
     let amount = random.random_range(1..=LARGEST_AMOUNT);
     let (currency, _) = CURRENCIES[random.random_range(0..CURRENCIES.len())];
     let mut accounts = [(); 2].map(|()| random.random_range(0..ACCOUNTS.len()));

@@ -9,7 +9,7 @@ mod points;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tercet_storage::LogRecord;
 use tercet_storage::archive::Head;
 use tercet_storage::cipher::{self, Key, WrappingKeys};

@@ -177,7 +177,7 @@ impl Calendar {
     /// `2026-01-05 16:30 +08:00`, in its time zone.
     #[must_use]
     pub fn local(&self, moment: i64) -> String {
-        let zoned = Timestamp::from_second(moment).map(|moment| moment.to_zoned(self.zone.clone()));
+        let zoned = Timestamp::from_second(moment).map(|moment| moment.to_zoned_datetime(self.zone.clone()));
         zoned.map_or_else(|_| moment.to_string(), |zoned| zoned.strftime("%Y-%m-%d %H:%M %:z").to_string())
     }
 

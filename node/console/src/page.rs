@@ -20,7 +20,7 @@ mod sparklines;
 mod tests;
 mod voucher;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use tercet_proto::views;
 
 use crate::cache::{Known, Read};
@@ -60,7 +60,7 @@ const SCREENS: [(Screen, &str, &str, &str); 5] = [
     (Screen::Positions, "Positions", "头寸", "M12 3v18M12 7H4M12 12h6M12 17h9"),
 ];
 
-pub(crate) fn render(context: &Context<'_>, history: &History, known: &Known) -> Markup {
+pub(crate) fn render(context: &Context<'_>, history: &History, known: &Known) -> Html {
     let Context { lang, view, cluster, .. } = *context;
     let health = Health::of(cluster);
     let shown = SCREENS.iter().find(|(screen, ..)| *screen == view.screen());
@@ -99,7 +99,7 @@ pub(crate) fn render(context: &Context<'_>, history: &History, known: &Known) ->
     }
 }
 
-fn rail(&Context { lang, view, .. }: &Context<'_>) -> Markup {
+fn rail(&Context { lang, view, .. }: &Context<'_>) -> Html {
     html! {
         nav .rail aria-label=(lang.t("Screens", "页面导航")) {
             p .brand { img src="icon.svg" alt="" width="32" height="32"; span { "Tercet" small { (lang.t("Clearing ledger", "两地三中心清算账本")) } } }
@@ -112,7 +112,7 @@ fn rail(&Context { lang, view, .. }: &Context<'_>) -> Markup {
     }
 }
 
-fn top_bar(&Context { lang, view, cluster, viewer, .. }: &Context<'_>, health: &Health<'_>) -> Markup {
+fn top_bar(&Context { lang, view, cluster, viewer, .. }: &Context<'_>, health: &Health<'_>) -> Html {
     let (tone, word) = if cluster.is_denied {
         (Tone::Warn, lang.t("No access", "无权访问"))
     } else {
@@ -151,7 +151,7 @@ fn top_bar(&Context { lang, view, cluster, viewer, .. }: &Context<'_>, health: &
 }
 
 /// A screen with what was read of the journals, and how old and how reliable that is.
-fn read_screen(context: &Context<'_>, name: &str, known: &Known) -> Markup {
+fn read_screen(context: &Context<'_>, name: &str, known: &Known) -> Html {
     let Context { lang, view, now_us, .. } = *context;
     let Some(read) = &known.read else {
         return html! {
@@ -188,7 +188,7 @@ fn read_screen(context: &Context<'_>, name: &str, known: &Known) -> Markup {
     }
 }
 
-fn content(context: &Context<'_>, read: &Read) -> Markup {
+fn content(context: &Context<'_>, read: &Read) -> Html {
     match &read.content {
         Content::Drills(all) => drills::screen(context.lang, all),
         Content::Journals(cards) => journals::cards(context, cards),

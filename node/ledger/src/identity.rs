@@ -296,7 +296,7 @@ pub fn judge(rule: Rule, new: &Facts, old: &Facts) -> Option<Repetition> {
             (is_same_day && !is_other_type && new.form.is_imported() && old.form.is_imported())
                 .then_some(Doubt)
         }
-        Rule::Transaction if !is_same_day => Some(Doubt).filter(|_| !Mutant::DateInIdentity.is_planted()),
+        Rule::Transaction if !is_same_day => (!Mutant::DateInIdentity.is_planted()).then_some(Doubt),
         Rule::Transaction if both(Form::Row) || is_other_type => Some(Doubt),
         Rule::Transaction if types.is_some() && differ(new.sender, old.sender) => Some(Doubt),
         Rule::Transaction => Some(Duplicate),

@@ -123,7 +123,7 @@ impl Abandoned {
     }
 
     pub fn takeover(&self) -> Option<&Record> {
-        Some(&self.record).filter(|_| self.stored.restore.is_none())
+        self.stored.restore.is_none().then_some(&self.record)
     }
 
     /// Whether a restore has dropped entries on purpose.
@@ -174,7 +174,7 @@ impl Abandoned {
         let others = known
             .iter()
             .filter(move |other| other.follows == epoch && **other != self.record && other.losses.is_empty());
-        others.chain(Some(&self.record).filter(|_| epoch == self.base))
+        others.chain((epoch == self.base).then_some(&self.record))
     }
 
     /// Whether this is the end of a fenced node that has then taken over with that log.

@@ -145,7 +145,6 @@ fn judge_parent(dir: &Path, parent: &Path, mode: u32) -> Result<(), DataDirError
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
 

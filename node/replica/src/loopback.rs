@@ -23,7 +23,7 @@ pub fn free_address() -> std::io::Result<SocketAddrV4> {
     let own = own_address(std::process::id());
     loop {
         let port = NEXT_PORT
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |port| port.checked_add(1))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |port| port.checked_add(1))
             .map_err(|_| std::io::Error::other(format!("all ports of {own} have been used")))?;
         let address = SocketAddrV4::new(own, port);
         match TcpListener::bind(address) {

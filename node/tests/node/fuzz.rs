@@ -9,7 +9,7 @@ mod corpus;
 use proptest::prelude::*;
 use prost::Message;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_node::ledger::{Command, Ledger, PreparedCommand, ProposalBuilder, ProposalHeader, Registered};
 use tercet_node::raft::codec::{decode_membership, decode_vote, encode_membership, encode_vote};
 use tercet_node::raft::snapshot::{decode_pairs, encode_pairs};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 #[derive(Debug)]
 pub(super) struct Backoff {
@@ -18,7 +18,7 @@ impl Backoff {
     }
 
     /// Returns a random pause between half of the current step and all of it, then doubles the step.
-    pub(super) fn pause(&mut self, rng: &mut impl Rng) -> Duration {
+    pub(super) fn pause(&mut self, rng: &mut impl RngExt) -> Duration {
         let step = self.next;
         self.next = step.saturating_mul(2).min(self.max);
         step.mul_f64(rng.random_range(0.5..=1.0))

@@ -104,7 +104,7 @@ impl Writer {
 pub(super) mod tests {
     use bytes::Bytes;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::json::{RECEIPT, receipt_to_json, to_json};

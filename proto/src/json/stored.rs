@@ -117,7 +117,7 @@ fn write_entry(out: &mut Writer, entry: &Entry) -> Option<()> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::super::receipt::tests::{hash, text};
     use super::*;

@@ -24,6 +24,7 @@ pub(super) struct Unit {
 
 impl Unit {
     /// A unit of which nothing is known but its place.
+    #[expect(clippy::single_range_in_vec_init, reason = "it is a list of ranges")]
     pub(super) fn gap(group: GroupId, first: u64, last: u64, id: Option<UnitId>) -> Self {
         let (is_compressed, is_offloaded) = (false, false);
         let info =
@@ -221,6 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::single_range_in_vec_init, reason = "it is a list of ranges")]
     fn damage_adds_up_and_is_news_once() {
         let mut unit = Unit::gap(0, 0, 99, None);
         unit.found(1);

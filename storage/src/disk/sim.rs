@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::io::Errno;
 
 use super::{BLOCK_BYTES, Completion, Disk, DiskError, RESERVE, SegmentFile, SegmentWrite, Wait};

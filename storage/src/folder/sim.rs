@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Folder, Listed, Writer, is_within, parent};
 
@@ -32,7 +32,7 @@ struct State {
     capacity: Option<u64>,
     steps: u64,
     stops_at: Option<u64>,
-    rng: StdRng,
+    rng: SmallRng,
 }
 
 fn apply(names: &mut BTreeMap<String, Inode>, change: &Change) {
@@ -97,7 +97,7 @@ impl SimFolder {
             capacity: None,
             steps: 0,
             stops_at: None,
-            rng: StdRng::seed_from_u64(seed),
+            rng: SmallRng::seed_from_u64(seed),
         })
     }
 

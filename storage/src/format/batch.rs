@@ -67,7 +67,7 @@ pub(crate) fn encode_batch_keyed(
         at += payload.len();
     }
     target[at..].fill(0);
-    for (row, bytes) in rows.iter().zip(target[HEADER_BYTES..start].chunks_exact_mut(ROW_BYTES)) {
+    for (row, bytes) in rows.iter().zip(target[HEADER_BYTES..start].as_chunks_mut::<ROW_BYTES>().0) {
         row.encode(bytes);
     }
     header.table_crc = crc32fast::hash(&target[HEADER_BYTES..start]);

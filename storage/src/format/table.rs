@@ -220,7 +220,7 @@ pub fn decode_table(bytes: &[u8], payload_bytes: u32) -> Result<Vec<Row>, TableE
     let mut rows = Vec::with_capacity(bytes.len() / ROW_BYTES);
     let mut next = (HEADER_BYTES + bytes.len()) as u64;
     let end = next + u64::from(payload_bytes);
-    for (number, bytes) in bytes.chunks_exact(ROW_BYTES).enumerate() {
+    for (number, bytes) in bytes.as_chunks::<ROW_BYTES>().0.iter().enumerate() {
         let row = Row::decode(number, bytes)?;
         if u64::from(row.offset) != next {
             return Err(TableError::Offset { row: number });

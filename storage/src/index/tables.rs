@@ -106,7 +106,7 @@ impl Tables {
     /// Takes memory for a filter. None: that would exceed the cap.
     pub fn lease_filter(&self, bytes: u64) -> Option<FilterLease> {
         let add = |leased: u64| leased.checked_add(bytes).filter(|sum| *sum <= self.options.filter_bytes);
-        self.leased.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        self.leased.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(FilterLease { bytes, leased: self.leased.clone() })
     }
 

@@ -7,7 +7,7 @@ mod corpus;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_storage::disk::{Disk, PowerLoss, SimDisk};
 use tercet_storage::format::{BatchHeader, CheckpointState, CutRecord, HEADER_BYTES, flags};
 use tercet_storage::inspect::inspect_disk;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_storage::disk::{PowerLoss, SimDisk};
 use tercet_storage::format::BLOCK_BYTES;
 use tercet_storage::{LogRecord, SegmentLog};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_storage::folder::{Folder, Listed, SimFolder, Writer};
 use tercet_storage::table::{
     self, Damage, KeyHash, MarkRow, Merge, PAGE_BYTES, Row, Seed, Table, TableError, TableId, TableInfo,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tercet_health::Safety;
@@ -36,7 +36,7 @@ pub(super) async fn slow_failover(prober: &Prober, rng: &mut SmallRng) -> Result
     let cluster = &*prober.cluster;
     let (voters, flush) = (cluster.first_voters(), draw_flush(rng));
     let count = if rng.random() { voters.len() } else { rng.random_range(1..=2) };
-    let slow: Vec<u64> = voters.choose_multiple(rng, count).copied().collect();
+    let slow: Vec<u64> = voters.sample(rng, count).copied().collect();
     slow_down(cluster, &slow, flush);
     // In some seeds the disks become slow unnoticed, just before the loss.
     prober.under_load(&voters, sleep(Duration::from_millis(rng.random_range(0..3_000)))).await;
@@ -86,13 +86,13 @@ pub(super) async fn forecast(prober: &Prober, rng: &mut SmallRng) -> Result<(), 
     let cluster = &*prober.cluster;
     let (voters, first_leader, flush) = (cluster.first_voters(), leader(cluster)?, draw_flush(rng));
     let (dead, slow) = (usize::from(rng.random_ratio(1, 4)), rng.random_range(0..=2));
-    let dead: Vec<u64> = voters.choose_multiple(rng, dead).copied().collect();
-    let slow: Vec<u64> = voters.choose_multiple(rng, slow).copied().collect();
+    let dead: Vec<u64> = voters.sample(rng, dead).copied().collect();
+    let slow: Vec<u64> = voters.sample(rng, slow).copied().collect();
     let followers = voters_but(cluster, &[first_leader]);
     let mut cuts: Vec<(Vec<u64>, Vec<u64>)> = Vec::new();
     for _ in 0..rng.random_range(0..=2) {
         let among = if rng.random_ratio(1, 4) { &voters } else { &followers };
-        let pair: Vec<u64> = among.choose_multiple(rng, 2).copied().collect();
+        let pair: Vec<u64> = among.sample(rng, 2).copied().collect();
         cuts.push(if rng.random_ratio(1, 3) {
             (zone(cluster, "b"), zone(cluster, "c"))
         } else {

@@ -30,7 +30,7 @@ pub(super) async fn neighbours(prober: &Prober, rng: &mut SmallRng) -> Result<()
         |request| request.entries[0].business_date = "2999-01-01".into(),
     ];
     for refuse in refusals.iter().cycle().take(9) {
-        let mut valid: Vec<_> = booked.choose_multiple(rng, 2).cloned().collect();
+        let mut valid: Vec<_> = booked.sample(rng, 2).cloned().collect();
         valid.extend((0..2).map(|_| (prober.payments(0, 1, 0), None)));
         valid.shuffle(rng);
         let mut refused = prober.payments(0, 1, 0);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::{self, DurabilityClass};

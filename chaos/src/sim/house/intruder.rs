@@ -34,7 +34,7 @@ impl House<'_> {
     }
 
     pub(super) async fn intrude(&self) -> Infallible {
-        for attempt in 0_u64.. {
+        for attempt in 0..u64::MAX {
             self.pause(600).await;
             let (session, currency, bank) =
                 (self.any(&[1, 2]), self.any(self.script.currencies), self.any(&BANKS));

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_proto::reason::{Reason, Retry};
 use tercet_proto::v1;
 use tokio::time::sleep;

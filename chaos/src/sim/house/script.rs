@@ -1,6 +1,6 @@
 //! What a seed decides about a clearing house. Pure.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tercet_proto::v1::DurabilityClass;
@@ -205,7 +205,7 @@ impl Script {
             payments.push(payment);
         }
         let earlier = self.sessions.last().map_or(&[][..], |session| &session.payments);
-        for original in earlier.choose_multiple(rng, 2).filter(|payment| payment.returns.is_none()) {
+        for original in earlier.sample(rng, 2).filter(|payment| payment.returns.is_none()) {
             // Two returns of one payment differ only in their ids.
             for at in 0..rng.random_range(0..3) {
                 payments.push(Payment {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use rand::Rng;
+use rand::RngExt;
 use tercet_clearing::ends::close_entry;
 use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_clearing::{Context, Journals, once, settle};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use rand::Rng;
+use rand::RngExt;
 use tercet_ledger::epoch::Standing;
 use tercet_ledger::ledger::{Command, Registered};
 use tercet_proto::v1;

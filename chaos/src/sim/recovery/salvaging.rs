@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use rand::Rng;
+use rand::RngExt;
 use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Pending;
 use tercet_recovery::abandoned::Abandoned;

@@ -1,7 +1,7 @@
 //! What a seed decides about a disaster and its recovery.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// What goes wrong beside the loss of a majority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

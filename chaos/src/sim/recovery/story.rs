@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tercet_proto::v1::DurabilityClass::{City, Geo};
 use tercet_storage::disk::PowerLoss;
@@ -145,7 +145,7 @@ impl Recovery<'_> {
             }
             Mishap::LateDisks => {
                 let count = self.rng.random_range(1..=CITY.len());
-                self.destroyed = CITY.choose_multiple(&mut self.rng, count).copied().collect();
+                self.destroyed = CITY.sample(&mut self.rng, count).copied().collect();
                 self.copies.missing = self.snapshot(&Vec::from_iter(self.destroyed.clone()));
             }
             Mishap::FormerDirectory => {

@@ -3,7 +3,7 @@
 //! Invariants: no bank gives two payments one TxId on one date, except in rows for different customers; a transfer that is not paid is
 //! sent again only after its final answers.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tercet_proto::v1;
 

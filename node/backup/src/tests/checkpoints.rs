@@ -78,6 +78,7 @@ fn a_checkpoint_is_stored_only_with_intact_files_also_over_those_of_a_failed_att
 }
 
 #[test]
+#[expect(clippy::single_range_in_vec_init, reason = "it is a list of ranges")]
 fn a_point_with_a_hole_is_whole_only_with_a_checkpoint_behind_it() {
     for (index, is_whole) in [(38, false), (39, true), (40, true)] {
         let ((_, store), mut history) = (Memory::store(), History::new());
@@ -125,6 +126,7 @@ fn a_repair_keeps_the_object_that_a_hole_replaces_and_fills_the_hole_when_the_no
 }
 
 #[test]
+#[expect(clippy::single_range_in_vec_init, reason = "it is a list of ranges")]
 fn a_lost_unit_before_a_checkpoint_is_rescued_as_a_hole_of_exactly_its_records() {
     let (memory, store) = Memory::store();
     let (mut history, repository) = (fill(&store), open(&store));

@@ -266,7 +266,7 @@ impl<'h> Sorter<'h> {
         let mut is_row = false;
         for posting in declared.of_banks(entry, Side::Credit) {
             let booked = booked(posting);
-            if let Some((kind, text)) = Some(booked).filter(|_| is_pair).and_then(message) {
+            if let Some((kind, text)) = is_pair.then_some(booked).and_then(message) {
                 batch.add_transaction(Form::of(kind), &booked, stored.session, &text);
             } else {
                 is_row |= matches!(details, Details::Element(..));

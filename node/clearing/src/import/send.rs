@@ -88,7 +88,7 @@ fn beside_row<'a>(it: &Instruction<'_>, first: &v1::StoredEntry) -> Option<State
                 .first()
                 .is_some_and(|debit| it.part.rules.banks.owns(it.debited_agent, &debit.account))
     })?;
-    Some(match Some(compare(it, entry)).filter(|_| has_terms_of(it, entry)) {
+    Some(match has_terms_of(it, entry).then(|| compare(it, entry)) {
         // It has come once with its date, and once without.
         Some(_) if entry.key.contains(&own.hash.to_string()) => answered(it, first, Outcome::known(first)),
         Some(details @ (Details::Changed | Details::Unknown))

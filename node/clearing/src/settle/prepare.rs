@@ -115,7 +115,7 @@ async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Fa
             positions: books.by_participant(&currency)?,
             files: Vec::new(),
             value_date: record.terms.value_date(&books.session).to_owned(),
-            difference: Some(left_of(&books, &currency, &record)?).filter(|_| !record.terms.sent.is_empty()),
+            difference: (!record.terms.sent.is_empty()).then_some(left_of(&books, &currency, &record)?),
             doubts,
             currency,
         });

@@ -130,7 +130,7 @@ pub enum Column {
 /// Formats rows under a header, in aligned columns without borders.
 pub fn table(columns: &[Column], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     let cell = |column: Column, text: &str| {
         let alignment = match column {
             Column::Text(_) => CellAlignment::Left,

@@ -9,7 +9,7 @@ mod reserving;
 mod show;
 
 use clap::{Args, Subcommand};
-use rand::Rng;
+use rand::RngExt;
 use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::limits::{MAX_PARTICIPANT_BYTES, NO_CEILING, NO_FLOOR};

@@ -24,8 +24,8 @@ pub(super) fn data_dirs_in(folder: &Path) -> Vec<PathBuf> {
 
 /// The value of `--reason`, within the nodes' limit.
 pub(super) fn parse_reason(text: &str) -> Result<String, &'static str> {
-    Some(text.to_owned())
-        .filter(|_| !text.trim().is_empty() && text.len() <= 1_000)
+    (!text.trim().is_empty() && text.len() <= 1_000)
+        .then(|| text.to_owned())
         .ok_or("give a reason of 1 to 1,000 bytes")
 }
 

@@ -179,8 +179,8 @@ async fn list(
     for (at, history) in all.iter().enumerate().filter(|(_, history)| history.is_open()) {
         if !salvage.has_sources_of(at) {
             notice(&format!("NOT SALVAGED: nothing was read of {}", history.describe()));
-            unread = unread
-                .or(Some(history).filter(|_| args.certificate.is_none() && salvage.chosen().contains(&at)));
+            unread =
+                unread.or((args.certificate.is_none() && salvage.chosen().contains(&at)).then_some(history));
         } else if !args.json {
             notice(&format!(
                 "{} stays open until `tercet salvage --book` has finished it",

@@ -245,8 +245,6 @@ async fn cost_of_denials(client: &Client, table: &Table) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Args as _;
-
     use super::*;
 
     #[test]

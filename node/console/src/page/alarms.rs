@@ -2,7 +2,7 @@
 //!
 //! Invariant: an alarm of a kind that has no words here is shown all the same.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_proto::views;
 
 use super::Context;
@@ -34,7 +34,7 @@ fn headline(lang: Lang, kind: &str) -> (Tone, &'static str) {
     }
 }
 
-pub(super) fn notices(&Context { lang, cluster, .. }: &Context<'_>) -> Markup {
+pub(super) fn notices(&Context { lang, cluster, .. }: &Context<'_>) -> Html {
     html! {
         @for history in tercet_health::unsalvaged(&cluster.views) {
             (notice(Tone::Warn, html! {

@@ -1,6 +1,6 @@
 //! A journal's accounts, an account's statement, and the frozen and sealed days.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_proto::money::format_count;
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
@@ -13,11 +13,7 @@ use crate::load::journals::Statement;
 use crate::route::View;
 use crate::words::{Lang, Tone, say};
 
-pub(super) fn accounts(
-    context: &Context<'_>,
-    journal: &v1::Journal,
-    page: &v1::GetBalancesResponse,
-) -> Markup {
+pub(super) fn accounts(context: &Context<'_>, journal: &v1::Journal, page: &v1::GetBalancesResponse) -> Html {
     let (lang, seq) = (context.lang, page.as_of_seq);
     let mut figures = vec![
         lang.t("Debits", "借方发生额"),
@@ -53,7 +49,7 @@ pub(super) fn accounts(
 }
 
 /// Chooses the dates of a statement.
-pub(super) fn period_form(&Context { lang, view, .. }: &Context<'_>, period: Option<&v1::Period>) -> Markup {
+pub(super) fn period_form(&Context { lang, view, .. }: &Context<'_>, period: Option<&v1::Period>) -> Html {
     let View::Statement { journal, account, from, to } = view else { return html! {} };
     let (from, to) = period.map_or((from, to), |period| (&period.from_date, &period.to_date));
     html! {
@@ -68,7 +64,7 @@ pub(super) fn period_form(&Context { lang, view, .. }: &Context<'_>, period: Opt
     }
 }
 
-pub(super) fn statement(context: &Context<'_>, journal: &v1::Journal, statement: &Statement) -> Markup {
+pub(super) fn statement(context: &Context<'_>, journal: &v1::Journal, statement: &Statement) -> Html {
     let View::Statement { account, .. } = context.view else { return html! {} };
     let (lang, Statement { period, balances, lines, is_whole }) = (context.lang, statement);
     let v1::Period { from_date: from, to_date: to, .. } = period;
@@ -110,7 +106,7 @@ pub(super) fn statement(context: &Context<'_>, journal: &v1::Journal, statement:
     }
 }
 
-fn statement_lines(lang: Lang, journal: &v1::Journal, lines: &[v1::StatementLine]) -> Markup {
+fn statement_lines(lang: Lang, journal: &v1::Journal, lines: &[v1::StatementLine]) -> Html {
     let names = [
         lang.t("Seq", "序号"),
         lang.t("Date", "会计日"),
@@ -139,7 +135,7 @@ fn statement_lines(lang: Lang, journal: &v1::Journal, lines: &[v1::StatementLine
     }
 }
 
-pub(super) fn days(context: &Context<'_>, journal: &v1::Journal, days: &[v1::Day]) -> Markup {
+pub(super) fn days(context: &Context<'_>, journal: &v1::Journal, days: &[v1::Day]) -> Html {
     let lang = context.lang;
     html! {
         (heading(context, journal))
@@ -156,7 +152,7 @@ pub(super) fn days(context: &Context<'_>, journal: &v1::Journal, days: &[v1::Day
     }
 }
 
-fn day_card(lang: Lang, journal: &str, day: &v1::Day) -> Markup {
+fn day_card(lang: Lang, journal: &str, day: &v1::Day) -> Html {
     let entry = |seq: u64| html! { a href=(View::entry(journal, seq).href(lang)) { "#" (seq) } };
     let is_sealed = day.seal_seq > 0;
     html! {

@@ -1,6 +1,6 @@
 //! The drills: each recovery time against its target, and a card for each.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_proto::money::format_count;
 
 use super::parts::{at, badge, command, fact, notice, problem, text};
@@ -12,7 +12,7 @@ use crate::words::{Lang, Tone, say};
 /// The newest so many drills are in the chart.
 const BARS: usize = 12;
 
-pub(super) fn screen(lang: Lang, all: &Drills) -> Markup {
+pub(super) fn screen(lang: Lang, all: &Drills) -> Html {
     html! {
         div .title { h1 { (lang.t("Drills", "演练")) } }
         div .notices data-region {
@@ -72,7 +72,7 @@ fn is_untested(drill: &Drill, target: &str) -> bool {
 }
 
 /// The badge beside a figure whose target was not tested.
-fn untested(lang: Lang, drill: &Drill, target: &str) -> Markup {
+fn untested(lang: Lang, drill: &Drill, target: &str) -> Html {
     html! { @if is_untested(drill, target) { " " (badge(Tone::Warn, lang.t("Not tested", "未经检验"))) " " } }
 }
 
@@ -98,7 +98,7 @@ fn duration_ms(lang: Lang, ms: u64) -> String {
     say!(lang, "{ms} ms", "{ms} 毫秒")
 }
 
-fn chart(lang: Lang, all: &[Checked]) -> Markup {
+fn chart(lang: Lang, all: &[Checked]) -> Html {
     let timed: Vec<_> = all.iter().filter_map(|one| Some((one, one.drill.recovery_ms?))).take(BARS).collect();
     let longest = timed.iter().map(|(one, ms)| one.drill.target_ms.unwrap_or(0).max(*ms)).max().unwrap_or(0);
     let x = |ms: u64| at(percent(ms, longest) * 0.98);
@@ -135,7 +135,7 @@ fn chart(lang: Lang, all: &[Checked]) -> Markup {
     }
 }
 
-fn card(lang: Lang, Checked { drill, sha256, digest }: &Checked) -> Markup {
+fn card(lang: Lang, Checked { drill, sha256, digest }: &Checked) -> Html {
     let (tone, word, cause) = verdict(lang, drill);
     // `_drills` records a pass without its reservations, and an altered report's verdict is only its claim.
     let may_have_reservations = *digest == Digest::NoReport && drill.verdict == "passed";

@@ -1,6 +1,6 @@
 //! The events: a lane for each node on one time axis, and a list.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Context;
 use super::parts::{at, badge, columns, needs, text};
@@ -17,7 +17,7 @@ const HOUR: i64 = 3_600 * SECOND;
 /// A node counts as observed so long after it was last looked at.
 const BETWEEN_LOOKS: i64 = 2 * SECOND;
 
-pub(super) fn screen(context: &Context<'_>, history: &History, minutes: u32, before_us: i64) -> Markup {
+pub(super) fn screen(context: &Context<'_>, history: &History, minutes: u32, before_us: i64) -> Html {
     let Context { lang, cluster, now_us, .. } = *context;
     let earliest = history.observed.values().filter_map(|spans| spans.0.first()).map(|span| span.from).min();
     let length = match minutes {
@@ -51,7 +51,7 @@ fn x_of(axis: Span, at_us: i64) -> f64 {
     percent(at_us.saturating_sub(axis.from), axis.to - axis.from)
 }
 
-fn boxes(class: &str, axis: Span, spans: &[Span]) -> Markup {
+fn boxes(class: &str, axis: Span, spans: &[Span]) -> Html {
     html! {
         @for span in spans.iter().filter(|span| span.to >= axis.from && span.from <= axis.to) {
             @let from = x_of(axis, span.from);
@@ -69,7 +69,7 @@ fn ticks(axis: Span) -> Vec<i64> {
     (1..=6).map(|number| (axis.from / step + number) * step).filter(|tick| *tick < axis.to).collect()
 }
 
-fn lanes(&Context { lang, cluster, .. }: &Context<'_>, history: &History, axis: Span) -> Markup {
+fn lanes(&Context { lang, cluster, .. }: &Context<'_>, history: &History, axis: Span) -> Html {
     let (ticks, drills) = (ticks(axis), history.drills());
     html! {
         section #lanes.card data-region aria-label=(lang.t("Timeline", "时间线")) {
@@ -111,7 +111,7 @@ fn lanes(&Context { lang, cluster, .. }: &Context<'_>, history: &History, axis: 
 }
 
 /// The worse a mark, the later it is drawn, so that it lies on top.
-fn marks(lang: Lang, history: &History, node: &str, axis: Span) -> Markup {
+fn marks(lang: Lang, history: &History, node: &str, axis: Span) -> Html {
     let events = history.events.iter().rev().filter(|event| event.node == node && event.at_us >= axis.from);
     let mut marks: Vec<_> =
         events.take(MARKS).map(|event| (describe(lang, &event.kind), event.at_us)).collect();
@@ -128,7 +128,7 @@ fn list(
     history: &History,
     minutes: u32,
     before_us: i64,
-) -> Markup {
+) -> Html {
     let merged = history.merged(if before_us == 0 { i64::MAX } else { before_us }, ROWS);
     let has_groups = tercet_proto::views::groups(&cluster.views).len() > 1;
     let names = [

@@ -1,6 +1,6 @@
 //! The journals as cards, and a journal's entries as a list.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_proto::money::format_count;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
@@ -15,7 +15,7 @@ use crate::reader::{has_sessions, head, is_systems};
 use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
 
-pub(super) fn cards(&Context { lang, viewer, .. }: &Context<'_>, page: &Cards) -> Markup {
+pub(super) fn cards(&Context { lang, viewer, .. }: &Context<'_>, page: &Cards) -> Html {
     html! {
         div .title { h1 { (lang.t("Journals", "账簿")) } }
         div #journals.cards data-region { @for one in &page.cards { (card(lang, one)) } }
@@ -34,7 +34,7 @@ pub(super) fn cards(&Context { lang, viewer, .. }: &Context<'_>, page: &Cards) -
     }
 }
 
-fn card(lang: Lang, Card { journal, session, rate }: &Card) -> Markup {
+fn card(lang: Lang, Card { journal, session, rate }: &Card) -> Html {
     let currencies: Vec<&str> = journal.currencies.iter().map(|currency| currency.code.as_str()).collect();
     let is_systems = is_systems(journal);
     let none = || "–".to_owned();
@@ -60,7 +60,7 @@ fn card(lang: Lang, Card { journal, session, rate }: &Card) -> Markup {
 }
 
 /// A journal's name and its tabs.
-pub(super) fn heading(&Context { lang, view, .. }: &Context<'_>, journal: &v1::Journal) -> Markup {
+pub(super) fn heading(&Context { lang, view, .. }: &Context<'_>, journal: &v1::Journal) -> Html {
     let (name, date, class) = (&journal.name, &journal.business_date, lang.class(journal.default_class()));
     let accounts = View::Accounts { journal: name.clone(), page: String::new() };
     let days = View::Days { journal: name.clone(), date: String::new() };
@@ -93,7 +93,7 @@ pub(super) fn entries(
     journal: &v1::Journal,
     entries: &[v1::StoredEntry],
     purposes: &Purposes,
-) -> Markup {
+) -> Html {
     let lang = context.lang;
     let is_paused = matches!(context.view, View::Entries { to, .. } if *to > 0);
     let until = |to| View::Entries { journal: journal.name.clone(), to };
@@ -129,7 +129,7 @@ pub(super) fn span(
     journal: &v1::Journal,
     span: &Result<Span, BadSpan>,
     purposes: &Purposes,
-) -> Markup {
+) -> Html {
     let lang = context.lang;
     let View::Span { since, until, .. } = context.view else { return html! {} };
     let older =
@@ -179,7 +179,7 @@ pub(super) fn table(
     entries: &[v1::StoredEntry],
     chosen: u64,
     purposes: &Purposes,
-) -> Markup {
+) -> Html {
     let names = [
         lang.t("Seq", "序号"),
         lang.t("Time", "时间"),
@@ -230,7 +230,7 @@ pub(super) fn sums(entry: &v1::Entry, side: Side) -> Vec<(&str, i128)> {
 }
 
 /// Who pays whom, or what an entry without postings says.
-pub(super) fn summary(lang: Lang, entry: &v1::Entry) -> Markup {
+pub(super) fn summary(lang: Lang, entry: &v1::Entry) -> Html {
     let side = |side: Side| {
         let mut accounts =
             entry.postings.iter().filter(|one| one.side() == side).map(|one| one.account.as_str());

@@ -2,7 +2,7 @@
 //!
 //! Only the browser knows where the tiles lie, so the script gives each line its course.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_health::State;
 use tercet_proto::money::format_count;
 use tercet_proto::roles::GroupRole;
@@ -89,7 +89,7 @@ pub(super) fn map(
     health: &Health<'_>,
     group: u32,
     loss: Option<&v1::LossStatus>,
-) -> Markup {
+) -> Html {
     let views = &context.cluster.views;
     let map = Map { context, health, group, leader: working_leader(views, group), loss };
     let nodes = shown(views);
@@ -124,7 +124,7 @@ pub(super) fn map(
 
 impl Map<'_> {
     /// A city or a datacenter.
-    fn area(&self, kind: &str, name: &str, nodes: &[&NodeView], inside: Markup) -> Markup {
+    fn area(&self, kind: &str, name: &str, nodes: &[&NodeView], inside: Html) -> Html {
         let lang = self.context.lang;
         let id = format!("{kind}:{name}");
         let is_on = self.loss.is_some_and(|loss| id_of(loss) == id);
@@ -159,7 +159,7 @@ impl Map<'_> {
         }
     }
 
-    fn tile(&self, view: &NodeView) -> Markup {
+    fn tile(&self, view: &NodeView) -> Html {
         let Context { lang, cluster, now_us, .. } = *self.context;
         let name = &view.info.name;
         let leads = self.leader.filter(|(leader, _)| leader == name).map(|(_, status)| status);

@@ -1,6 +1,6 @@
 //! The table of the nodes' latencies and disks, and the page of one node.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_health::{Class, Service, Verdict};
 use tercet_proto::money::format_count;
 use tercet_proto::v1;
@@ -29,7 +29,7 @@ fn latencies(&Context { now_us, .. }: &Context<'_>, history: &History, node: &st
     [50, 99].map(|percent| or_dash(recent.percentile_us(percent).map(|us| milliseconds(us) + " ms")))
 }
 
-fn disk(lang: Lang, view: &NodeView) -> Markup {
+fn disk(lang: Lang, view: &NodeView) -> Html {
     let Some(space) = view.status.as_ref().ok().and_then(|status| status.disk_space) else {
         return html! { "–" };
     };
@@ -46,7 +46,7 @@ fn disk(lang: Lang, view: &NodeView) -> Markup {
     }
 }
 
-pub(super) fn table(context: &Context<'_>, history: &History) -> Markup {
+pub(super) fn table(context: &Context<'_>, history: &History) -> Html {
     let Context { lang, cluster, .. } = *context;
     let names = [lang.t("Node", "节点"), lang.t("Disk space", "磁盘空间")];
     let figures = [lang.t("Latency p50", "时延 p50"), lang.t("Latency p99", "时延 p99")];
@@ -73,7 +73,7 @@ pub(super) fn table(context: &Context<'_>, history: &History) -> Markup {
     }
 }
 
-pub(super) fn screen(context: &Context<'_>, history: &History, health: &Health<'_>, name: &str) -> Markup {
+pub(super) fn screen(context: &Context<'_>, history: &History, health: &Health<'_>, name: &str) -> Html {
     let Context { lang, cluster, .. } = *context;
     let title = html! { h1 { (lang.t("Node ", "节点 ")) (text(name)) } };
     let Some(view) = cluster.views.iter().find(|view| view.info.name == name) else {
@@ -130,7 +130,7 @@ pub(super) fn screen(context: &Context<'_>, history: &History, health: &Health<'
 }
 
 /// The answer of `tercet health --without`.
-fn without_it(lang: Lang, health: &Health<'_>, view: &NodeView) -> Markup {
+fn without_it(lang: Lang, health: &Health<'_>, view: &NodeView) -> Html {
     let lost = [view.info.id].into();
     let [city, geo] = Class::ALL.map(|class| health.safety.service_without(class, &lost));
     let (tone, said) = match health.safety.spares(&lost) {
@@ -155,7 +155,7 @@ fn without_it(lang: Lang, health: &Health<'_>, view: &NodeView) -> Markup {
     html! { p #spared class={ "notice " (tone.class()) } { (said) } }
 }
 
-fn facts(context: &Context<'_>, history: &History, view: &NodeView) -> Markup {
+fn facts(context: &Context<'_>, history: &History, view: &NodeView) -> Html {
     let (lang, info) = (context.lang, &view.info);
     let [median, tail] = latencies(context, history, &info.name);
     html! {
@@ -180,7 +180,7 @@ fn facts(context: &Context<'_>, history: &History, view: &NodeView) -> Markup {
     }
 }
 
-fn groups(context: &Context<'_>, health: &Health<'_>, view: &NodeView, status: &v1::NodeStatus) -> Markup {
+fn groups(context: &Context<'_>, health: &Health<'_>, view: &NodeView, status: &v1::NodeStatus) -> Html {
     let lang = context.lang;
     let names = [lang.t("Group", "复制组"), lang.t("Role", "角色"), lang.t("Leader", "主节点")];
     let figures = [
@@ -209,7 +209,7 @@ fn groups(context: &Context<'_>, health: &Health<'_>, view: &NodeView, status: &
     }
 }
 
-fn warnings(lang: Lang, status: &v1::NodeStatus) -> Markup {
+fn warnings(lang: Lang, status: &v1::NodeStatus) -> Html {
     html! {
         @if !status.warnings.is_empty() {
             section #warnings.card data-region {
@@ -220,7 +220,7 @@ fn warnings(lang: Lang, status: &v1::NodeStatus) -> Markup {
     }
 }
 
-fn events(lang: Lang, history: &History, node: &str) -> Markup {
+fn events(lang: Lang, history: &History, node: &str) -> Html {
     let newest: Vec<_> =
         history.events.iter().rev().filter(|event| event.node == node).take(EVENTS).collect();
     html! {

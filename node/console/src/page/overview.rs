@@ -1,6 +1,6 @@
 //! The overview: the state in a sentence, the map, the sparklines, the nodes, and what each loss would mean.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_health::{Class, Service};
 use tercet_proto::money::format_count;
 use tercet_proto::v1;
@@ -23,7 +23,7 @@ pub(super) fn screen(
     health: &Health<'_>,
     group: u32,
     lost: &str,
-) -> Markup {
+) -> Html {
     let Context { lang, cluster, .. } = *context;
     let groups = views::groups(&cluster.views);
     let group = if groups.contains(&group) { group } else { 0 };
@@ -47,7 +47,7 @@ pub(super) fn screen(
     }
 }
 
-fn headline(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>) -> Markup {
+fn headline(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>) -> Html {
     let (tone, _) = health.badge(lang);
     let outline = match tone {
         Tone::Plain | Tone::Good => "M6 12.5l4 4 8-9",
@@ -77,7 +77,7 @@ fn headline(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>) -
     }
 }
 
-fn backup(lang: Lang, backup: Option<&v1::BackupStatus>) -> Markup {
+fn backup(lang: Lang, backup: Option<&v1::BackupStatus>) -> Html {
     html! {
         p #backup {
             @if let Some(backup) = backup {
@@ -97,7 +97,7 @@ fn group_choice(
     health: &Health<'_>,
     groups: &[u32],
     shown: u32,
-) -> Markup {
+) -> Html {
     html! {
         nav .choice aria-label=(lang.t("Groups", "复制组")) {
             @for &group in groups {
@@ -146,7 +146,7 @@ fn rpo(lang: Lang, loss: &v1::LossStatus, class: v1::DurabilityClass) -> String 
     }
 }
 
-fn what_if(lang: Lang, loss: &v1::LossStatus) -> Markup {
+fn what_if(lang: Lang, loss: &v1::LossStatus) -> Html {
     let (place, leader, writable) = (place(lang, loss), next_leader(lang, loss), writable(lang, loss));
     let [city, geo] = CLASSES.map(|class| rpo(lang, loss, class));
     html! {
@@ -166,7 +166,7 @@ fn what_if(lang: Lang, loss: &v1::LossStatus) -> Markup {
     }
 }
 
-fn forecast(lang: Lang, health: &Health<'_>, leader: &v1::GroupStatus, lost: &str) -> Markup {
+fn forecast(lang: Lang, health: &Health<'_>, leader: &v1::GroupStatus, lost: &str) -> Html {
     let names = [
         lang.t("Lost", "故障范围"),
         lang.t("Next leader", "接任主节点"),
@@ -199,7 +199,7 @@ fn forecast(lang: Lang, health: &Health<'_>, leader: &v1::GroupStatus, lost: &st
 }
 
 /// In place of the forecast: how far each node's log goes, and the first step of a takeover if the nodes that answer have no leader.
-fn recovery(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>, group: u32) -> Markup {
+fn recovery(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>, group: u32) -> Html {
     let last_index = |node: &str| cluster.last_indexes.get(node)?.get(&group).copied();
     let up = cluster.views.iter().filter(|view| views::state(&cluster.views, view) == NodeState::Up);
     let furthest =
@@ -260,7 +260,7 @@ fn recovery(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>, g
     }
 }
 
-fn warnings(&Context { lang, cluster, .. }: &Context<'_>) -> Markup {
+fn warnings(&Context { lang, cluster, .. }: &Context<'_>) -> Html {
     let mut said = views::warnings(&cluster.views);
     for (_, leader) in
         views::groups(&cluster.views).into_iter().filter_map(|group| working_leader(&cluster.views, group))
@@ -285,7 +285,7 @@ fn warnings(&Context { lang, cluster, .. }: &Context<'_>) -> Markup {
     }
 }
 
-fn sparklines(context: &Context<'_>, history: &History) -> Markup {
+fn sparklines(context: &Context<'_>, history: &History) -> Html {
     let lang = context.lang;
     let count = |name, unit, least, of: &'static dyn Fn(&Sample) -> Option<u64>| Line {
         name,

@@ -1,6 +1,6 @@
 //! The small parts that screens share.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_proto::reason::Reason;
 use tercet_proto::text::shown;
 
@@ -9,39 +9,39 @@ use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
 
 /// Text of users and nodes. Hidden characters are spelled out, and its direction does not reorder what stands around it.
-pub(super) fn text(text: &str) -> Markup {
+pub(super) fn text(text: &str) -> Html {
     html! { bdi { (shown(text)) } }
 }
 
-pub(super) fn icon(outline: &str) -> Markup {
+pub(super) fn icon(outline: &str) -> Html {
     html! { svg .icon viewBox="0 0 24 24" aria-hidden="true" { path d=(outline) {} } }
 }
 
-pub(super) fn badge(tone: Tone, word: &str) -> Markup {
+pub(super) fn badge(tone: Tone, word: &str) -> Html {
     html! { span class={ "badge " (tone.class()) } { (shown(word)) } }
 }
 
-pub(super) fn notice(tone: Tone, content: Markup) -> Markup {
+pub(super) fn notice(tone: Tone, content: Html) -> Html {
     html! { p class={ "notice " (tone.class()) } { (content) } }
 }
 
 /// A command to copy. A click selects it.
-pub(super) fn command(line: &str) -> Markup {
+pub(super) fn command(line: &str) -> Html {
     html! { code .command { (shown(line)) } }
 }
 
 /// A name and its value in a `dl`.
-pub(super) fn fact(name: &str, value: Markup) -> Markup {
+pub(super) fn fact(name: &str, value: Html) -> Html {
     html! { div { dt { (name) } dd { (value) } } }
 }
 
 /// A figure in a table, which carries its column's name for narrow screens.
-pub(super) fn figure(column: &str, value: &str) -> Markup {
+pub(super) fn figure(column: &str, value: &str) -> Html {
     html! { td .num data-label=(column) { (value) } }
 }
 
 /// The head of a table: the columns of text, then those of figures.
-pub(super) fn columns(texts: &[&str], figures: &[&str]) -> Markup {
+pub(super) fn columns(texts: &[&str], figures: &[&str]) -> Html {
     html! { thead { tr {
         @for name in texts { th scope="col" { (name) } }
         @for name in figures { th .num scope="col" { (name) } }
@@ -54,7 +54,7 @@ pub(super) fn at(percent: f64) -> String {
 }
 
 /// A bar that is filled to some percent.
-pub(super) fn bar(tone: Tone, percent: f64) -> Markup {
+pub(super) fn bar(tone: Tone, percent: f64) -> Html {
     html! {
         svg class={ "bar " (tone.class()) } aria-hidden="true" {
             rect .track width="100%" height="100%" rx="4" {}
@@ -64,7 +64,7 @@ pub(super) fn bar(tone: Tone, percent: f64) -> Markup {
 }
 
 /// A button that leads to a view. The script shows that view without loading the page anew.
-pub(super) fn button_to(lang: Lang, view: &View, button: Markup) -> Markup {
+pub(super) fn button_to(lang: Lang, view: &View, button: Html) -> Html {
     let (path, pairs) = view.address(lang);
     html! {
         form action=(path) data-in-place {
@@ -75,7 +75,7 @@ pub(super) fn button_to(lang: Lang, view: &View, button: Markup) -> Markup {
 }
 
 /// Stands in for a panel that the viewer may not see.
-pub(super) fn needs(lang: Lang, roles: &str) -> Markup {
+pub(super) fn needs(lang: Lang, roles: &str) -> Html {
     notice(
         Tone::Plain,
         html! {
@@ -86,7 +86,7 @@ pub(super) fn needs(lang: Lang, roles: &str) -> Markup {
 }
 
 /// Why something was not read.
-pub(super) fn problem(lang: Lang, problem: &Problem) -> Markup {
+pub(super) fn problem(lang: Lang, problem: &Problem) -> Html {
     const READERS: &str = "reader, clearing-operator, auditor";
     match problem {
         Problem::Refused(Reason::PermissionDenied, _) => needs(lang, READERS),
@@ -113,6 +113,6 @@ pub(super) fn problem(lang: Lang, problem: &Problem) -> Markup {
 }
 
 /// A node's name, as a link to its page.
-pub(super) fn link(lang: Lang, name: &str) -> Markup {
+pub(super) fn link(lang: Lang, name: &str) -> Html {
     html! { a href=(View::Node { name: name.to_owned() }.href(lang)) { (name) } }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the sum of a currency is computed from all its rows, also from those that are not drawn.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_proto::money::format_count;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
@@ -18,7 +18,7 @@ use crate::words::{Lang, Tone, say};
 const LARGEST: usize = 20;
 const GAUGES: usize = 12;
 
-pub(super) fn screen(&Context { lang, view, .. }: &Context<'_>, read: Option<&Positions>) -> Markup {
+pub(super) fn screen(&Context { lang, view, .. }: &Context<'_>, read: Option<&Positions>) -> Html {
     let View::Positions { all, session, page, .. } = view else { return html! {} };
     let Some(read) = read else {
         return html! {
@@ -59,7 +59,7 @@ pub(super) fn screen(&Context { lang, view, .. }: &Context<'_>, read: Option<&Po
 }
 
 /// Chooses a journal by its name.
-pub(super) fn journal_form(lang: Lang, shown: &str) -> Markup {
+pub(super) fn journal_form(lang: Lang, shown: &str) -> Html {
     html! {
         form .fields action="positions" {
             label { (lang.t("Journal", "账簿")) input name="journal" list="choices" placeholder=(shown) required; }
@@ -70,7 +70,7 @@ pub(super) fn journal_form(lang: Lang, shown: &str) -> Markup {
 }
 
 /// The sessions of the date, between the nearest ones of other dates.
-fn strip(lang: Lang, Positions { journal, session, near, .. }: &Positions) -> Markup {
+fn strip(lang: Lang, Positions { journal, session, near, .. }: &Positions) -> Html {
     let date = &session.business_date;
     let before = near
         .iter()
@@ -104,7 +104,7 @@ fn strip(lang: Lang, Positions { journal, session, near, .. }: &Positions) -> Ma
 }
 
 /// One currency. `show_all` leads to the page that leaves nobody out; None: this is that page.
-fn bars(lang: Lang, read: &Positions, currency: &str, show_all: Option<String>) -> Markup {
+fn bars(lang: Lang, read: &Positions, currency: &str, show_all: Option<String>) -> Html {
     let rows = read.rows.iter().filter(|row| row.currency == currency);
     let mut rows: Vec<(Option<i128>, &str)> =
         rows.map(|row| (row.position.parse().ok(), row.participant.as_str())).collect();
@@ -166,7 +166,7 @@ fn bars(lang: Lang, read: &Positions, currency: &str, show_all: Option<String>) 
     }
 }
 
-fn settlement(lang: Lang, Positions { journal, session, .. }: &Positions, currency: &str) -> Markup {
+fn settlement(lang: Lang, Positions { journal, session, .. }: &Positions, currency: &str) -> Html {
     let Some(settled) = session.settlements.iter().find(|one| one.currency == currency) else {
         return html! {};
     };
@@ -179,7 +179,7 @@ fn settlement(lang: Lang, Positions { journal, session, .. }: &Positions, curren
     }
 }
 
-fn next_step(lang: Lang, Positions { journal, session, .. }: &Positions, currency: &str) -> Markup {
+fn next_step(lang: Lang, Positions { journal, session, .. }: &Positions, currency: &str) -> Html {
     let (number, name) = (session.number, &journal.name);
     let (what, line) = match session
         .settlements
@@ -202,7 +202,7 @@ fn next_step(lang: Lang, Positions { journal, session, .. }: &Positions, currenc
     html! { p .muted { (what) } (command(&line)) }
 }
 
-fn gauges(lang: Lang, read: &Positions, is_later_page: bool, next: &str) -> Markup {
+fn gauges(lang: Lang, read: &Positions, is_later_page: bool, next: &str) -> Html {
     let (accounts, caps) = (format_count(read.accounts), format_count(read.caps.len() as u64));
     html! {
         section #caps.card data-region {
@@ -220,7 +220,7 @@ fn gauges(lang: Lang, read: &Positions, is_later_page: bool, next: &str) -> Mark
     }
 }
 
-fn gauge(lang: Lang, journal: &v1::Journal, cap: &Cap) -> Markup {
+fn gauge(lang: Lang, journal: &v1::Journal, cap: &Cap) -> Html {
     let per_mille = cap.per_mille();
     let (tone, word) = match per_mille {
         ..800 => (Tone::Good, ""),

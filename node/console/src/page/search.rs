@@ -1,6 +1,6 @@
 //! What a search has found, and where it has looked.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_proto::limits::DEFAULT_FIND_DATES;
 use tercet_proto::money::format_count;
 
@@ -21,7 +21,7 @@ pub(super) fn screen(
     &Context { lang, view, .. }: &Context<'_>,
     search: &Search,
     purposes: &Purposes,
-) -> Markup {
+) -> Html {
     let View::Search { text: asked, journal: scope, from } = view else { return html! {} };
     let asked = asked.trim();
     let all = |is_meant: &dyn Fn(&Found) -> bool| {
@@ -105,7 +105,7 @@ pub(super) fn screen(
     }
 }
 
-fn searched(lang: Lang, search: &Search, asked: &str, from: &str, failed: usize) -> Markup {
+fn searched(lang: Lang, search: &Search, asked: &str, from: &str, failed: usize) -> Html {
     let mut names: Vec<String> =
         search.journals.iter().take(NAMED).map(|found| found.journal.name.clone()).collect();
     names.extend((search.journals.len() > NAMED).then(|| "…".to_owned()));

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Context;
 use crate::figures::percent;
@@ -19,7 +19,7 @@ pub(super) struct Line<'a> {
     pub(super) of: &'a dyn Fn(&Sample) -> Option<u64>,
 }
 
-pub(super) fn sparklines(context: &Context<'_>, history: &History, lines: &[Line<'_>]) -> Markup {
+pub(super) fn sparklines(context: &Context<'_>, history: &History, lines: &[Line<'_>]) -> Html {
     html! {
         section .sparklines data-region aria-label=(context.lang.t("The last ten minutes", "最近十分钟")) {
             @for line in lines { (sparkline(context, history, line)) }
@@ -28,7 +28,7 @@ pub(super) fn sparklines(context: &Context<'_>, history: &History, lines: &[Line
 }
 
 /// The line breaks where nothing is known.
-fn sparkline(&Context { lang, now_us, .. }: &Context<'_>, history: &History, line: &Line<'_>) -> Markup {
+fn sparkline(&Context { lang, now_us, .. }: &Context<'_>, history: &History, line: &Line<'_>) -> Html {
     let Line { name, unit, least, format, of } = *line;
     let peak = history.samples.iter().filter_map(of).max().unwrap_or(0);
     let (mut path, mut is_drawing) = (String::new(), false);

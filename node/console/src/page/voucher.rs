@@ -1,6 +1,6 @@
 //! One entry as a voucher: debits left, credits right, its facts, and the trail of the entries that it is linked with.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tercet_proto::limits::{NO_CEILING, NO_FLOOR};
 use tercet_proto::refusal::FIELD;
 use tercet_proto::v1;
@@ -20,7 +20,7 @@ use crate::words::{Lang, Tone, reasons, say};
 /// Of a payload, so many bytes are shown.
 const PAYLOAD_BYTES: usize = 4_096;
 
-pub(super) fn voucher(lang: Lang, voucher: &Voucher, purposes: &Purposes) -> Markup {
+pub(super) fn voucher(lang: Lang, voucher: &Voucher, purposes: &Purposes) -> Html {
     let Voucher { journal, stored, .. } = voucher;
     let Some(entry) = &stored.entry else { return html! {} };
     html! {
@@ -52,7 +52,7 @@ pub(super) fn voucher(lang: Lang, voucher: &Voucher, purposes: &Purposes) -> Mar
 }
 
 /// What a refusal's metadata says: the account, the amount that was lacking or left, or the entry that came first.
-fn cause(lang: Lang, journal: &v1::Journal, entry: &v1::Entry, refusal: &v1::Refusal) -> Markup {
+fn cause(lang: Lang, journal: &v1::Journal, entry: &v1::Entry, refusal: &v1::Refusal) -> Html {
     let told = |name: &str| refusal.metadata.get(name);
     let posting = told(FIELD).and_then(|field| {
         let (at, _) = field.split_once("postings[")?.1.split_once(']')?;
@@ -75,7 +75,7 @@ fn cause(lang: Lang, journal: &v1::Journal, entry: &v1::Entry, refusal: &v1::Ref
 }
 
 /// When an open hold ends by itself, and by which rule.
-fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline) -> Markup {
+fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline) -> Html {
     let (tone, when, why) = match *deadline {
         Deadline::Never => (
             Tone::Plain,
@@ -126,7 +126,7 @@ fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline) -> Markup
 }
 
 /// Whether it is booked, and what has become of it. A hold books nothing: its POSTs do.
-fn standing(lang: Lang, stored: &v1::StoredEntry) -> Markup {
+fn standing(lang: Lang, stored: &v1::StoredEntry) -> Html {
     let fate = stored.fate.as_ref().map(|fate| match fate.state() {
         State::Open => lang.t("Open hold", "圈存中"),
         State::Posted => lang.t("Posted", "已入账"),
@@ -147,7 +147,7 @@ fn standing(lang: Lang, stored: &v1::StoredEntry) -> Markup {
     }
 }
 
-fn side(lang: Lang, Voucher { journal, stored, .. }: &Voucher, entry: &v1::Entry, side: Side) -> Markup {
+fn side(lang: Lang, Voucher { journal, stored, .. }: &Voucher, entry: &v1::Entry, side: Side) -> Html {
     let name = if side == Side::Debit { lang.t("Debit", "借方") } else { lang.t("Credit", "贷方") };
     let money = |minor: i128, currency: &str| html! { td .num { (amount(lang, journal, minor, currency)) " " small { (text(currency)) } } };
     // Without sessions an entry has only its own date, which may be ahead of the journal's.
@@ -173,7 +173,7 @@ fn side(lang: Lang, Voucher { journal, stored, .. }: &Voucher, entry: &v1::Entry
     }
 }
 
-fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Markup {
+fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Html {
     let (Voucher { journal, stored, .. }, references) = (voucher, voucher.references());
     let author =
         if stored.author.is_empty() { lang.t("No certificate", "未使用证书") } else { &stored.author };
@@ -235,7 +235,7 @@ fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Markup {
     }
 }
 
-fn folded(lang: Lang, stored: &v1::StoredEntry, entry: &v1::Entry) -> Markup {
+fn folded(lang: Lang, stored: &v1::StoredEntry, entry: &v1::Entry) -> Html {
     let (size, beginning) = (entry.payload.len(), &entry.payload[..entry.payload.len().min(PAYLOAD_BYTES)]);
     let payload = if std::str::from_utf8(&entry.payload).is_ok() {
         String::from_utf8_lossy(beginning).into_owned()
@@ -261,7 +261,7 @@ fn trail(
     lang: Lang,
     Voucher { journal, stored, trail, searched, .. }: &Voucher,
     purposes: &Purposes,
-) -> Markup {
+) -> Html {
     html! {
         section #trail.card data-region {
             h2 { (lang.t("Trail", "关联分录")) }

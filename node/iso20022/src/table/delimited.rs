@@ -16,7 +16,7 @@ use super::options::Options;
 use crate::text::{decode, line_ends};
 
 /// Each is tried, so the line `sep=;` is just a title.
-const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
+const SEPARATORS: [u8; 3] = *b",;\t";
 const MAX_LINES: u32 = 10_000_000;
 /// The header begins within so many bytes.
 const MAX_TITLE_BYTES: usize = 4 << 20;

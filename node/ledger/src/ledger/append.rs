@@ -238,7 +238,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         prepared: &[Option<JournalKey>],
     ) -> Result<(), LedgerError> {
         let most = READ_AHEAD.min(entries.len());
-        let mut keys = SmallVec::<[_; 1]>::with_capacity(most);
+        let mut keys = SmallVec::<_, 1>::with_capacity(most);
         let mut hashes = SmallVec::with_capacity(2 * most);
         for (ahead, first) in entries.chunks(READ_AHEAD).zip((0..).step_by(READ_AHEAD)) {
             keys.clear();

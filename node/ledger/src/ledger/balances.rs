@@ -157,7 +157,7 @@ impl Balances {
     pub(super) fn prefetch<'e>(
         &self,
         entries: impl ExactSizeIterator<Item = &'e EntryView<'e>>,
-        hashes: &mut SmallVec<[u64; 4]>,
+        hashes: &mut SmallVec<u64, 4>,
     ) {
         let are_several = entries.len() > 1;
         hashes.clear();

@@ -52,7 +52,7 @@ enum Change {
     Account { name: Box<str>, before: Option<Account> },
 }
 
-type Lines = SmallVec<[Line; 2]>;
+type Lines = SmallVec<Line, 2>;
 
 /// What the entries of a request have done so far. The lists of one entry with two postings need no allocation.
 pub(super) struct Effects {
@@ -64,12 +64,12 @@ pub(super) struct Effects {
     netted: Option<Vec<Line>>,
     posted: Lines,
     /// One for each of them, if the journal has sessions.
-    positions: SmallVec<[Position; 2]>,
+    positions: SmallVec<Position, 2>,
     /// The postings of settlements, which count in no position.
     settled: Vec<Line>,
-    changes: SmallVec<[Change; 3]>,
+    changes: SmallVec<Change, 3>,
     /// The holds that have ended.
-    fates: SmallVec<[(u64, Fate); 1]>,
+    fates: SmallVec<(u64, Fate), 1>,
     counts: Counts,
     day: Option<DayChange>,
     /// Whether the request's author is no clearing operator. Only a request with ACCOUNT entries says so.
@@ -425,7 +425,7 @@ impl Journal {
     #[inline]
     fn post(&mut self, lines: &[Line], booking: Booking, effects: &mut Effects) {
         lines.iter().for_each(|line| self.balances.add(line));
-        effects.posted.extend_from_slice(lines);
+        effects.posted.extend_from_slice_copy(lines);
         if self.days.has_sessions() {
             for line in lines {
                 let participant = self.balances.terms(line.balance).map_or(0, |terms| terms.participant);

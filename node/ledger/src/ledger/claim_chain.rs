@@ -24,7 +24,7 @@ const IS_HOLD: u8 = 64;
 
 /// The bytes of a [`Marker`], of any length.
 #[derive(Clone)]
-pub(super) struct Chain(SmallVec<[u8; 128]>);
+pub(super) struct Chain(SmallVec<u8, 128>);
 
 /// A generation that counts.
 #[derive(Clone, Copy)]
@@ -68,7 +68,7 @@ impl Claimant {
 
 impl From<Marker> for Chain {
     fn from(marker: Marker) -> Self {
-        Self(SmallVec::from_slice(marker.bytes()))
+        Self(SmallVec::from(marker.bytes()))
     }
 }
 
@@ -81,7 +81,7 @@ impl Chain {
     /// The chain of a longer name.
     pub(super) fn with(mut self, part: &[u8]) -> Self {
         self.0.push(u8::try_from(part.len()).unwrap_or(u8::MAX));
-        self.0.extend_from_slice(part);
+        self.0.extend_from_slice_copy(part);
         self
     }
 

@@ -89,12 +89,12 @@ struct Inquiry<'a> {
     adopted: Option<u64>,
     /// Whether the entry with this seq is of the same request, and may share its references with this one.
     is_companion: &'a dyn Fn(u64) -> bool,
-    found: SmallVec<[Repeated; 2]>,
+    found: SmallVec<Repeated, 2>,
     wanted: Wanted,
 }
 
 /// The generations that an entry takes if it is booked.
-type Wanted = SmallVec<[(JournalKey, [u8; CONTENT_BYTES]); 6]>;
+type Wanted = SmallVec<(JournalKey, [u8; CONTENT_BYTES]), 6>;
 
 impl Inquiry<'_> {
     fn compare(&mut self, visit: Visit, old: &Claimant) {
@@ -216,7 +216,7 @@ impl Inquiry<'_> {
         let pairs = payers.iter().flat_map(|payer| payees.iter().map(move |payee| (payer, payee)));
         for (payer, payee) in pairs.filter(|_| tx_id.or(end_to_end).is_some()).take(PAIRS_MAX) {
             // Another channel may state the amount before or after a fee, or that of all parts.
-            let mut amounts = SmallVec::<[_; 3]>::new();
+            let mut amounts = SmallVec::<_, 3>::new();
             let whole = self.sum_of_parts.into_iter().flat_map(|sum| {
                 let credits = sum.credits.get(payee.account).map(|credits| (payee.currency, *credits));
                 [(payer.currency, sum.debits)].into_iter().chain(credits)
@@ -375,7 +375,7 @@ pub(super) struct Claims<'a, 'p> {
     /// What the entry in hand claims if it is booked.
     wanted: Wanted,
     /// The seq and the number of each entry that has made a claim.
-    claimants: SmallVec<[(u64, usize); 1]>,
+    claimants: SmallVec<(u64, usize), 1>,
 }
 
 impl<'a, 'p> Claims<'a, 'p> {

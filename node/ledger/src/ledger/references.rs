@@ -146,9 +146,9 @@ pub(super) struct Claims<'a, 'p> {
     may_share: bool,
     held_returns: Vec<HeldReturn>,
     /// The claims that the entry in hand makes if it is booked.
-    wanted: SmallVec<[Marker; 1]>,
+    wanted: SmallVec<Marker, 1>,
     /// The seq and the number of each entry that has made a claim.
-    claimants: SmallVec<[(u64, usize); 1]>,
+    claimants: SmallVec<(u64, usize), 1>,
     /// The effects of the entries that share a claim, by their numbers, and the first entry with each claim and effect.
     effects: HashMap<usize, Hash>,
     shares: HashMap<(Marker, Hash), usize>,

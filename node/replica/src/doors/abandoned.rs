@@ -59,7 +59,7 @@ impl Used {
     pub(super) fn count(&self, allowance: Allowance, now: Duration) -> Duration {
         let now = micros(now);
         let next = |free_at: u64| free_at.max(now).saturating_add(allowance.cost());
-        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free_at| Some(next(free_at)));
+        let before = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |free_at| Some(next(free_at)));
         let free_at = next(before.unwrap_or_else(|unchanged| unchanged));
         Duration::from_micros((free_at - now).saturating_sub(allowance.room()))
     }

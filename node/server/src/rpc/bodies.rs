@@ -236,8 +236,7 @@ impl Reading {
                     return piece;
                 }
                 self.to_come = u64::from(length);
-                piece.begun =
-                    Some(length).filter(|_| self.sieved_from.is_none_or(|from| (length as usize) < from));
+                piece.begun = self.sieved_from.is_none_or(|from| (length as usize) < from).then_some(length);
             }
             let count = rest.len().min(usize::try_from(self.to_come).unwrap_or(usize::MAX));
             self.to_come -= count as u64;

@@ -27,10 +27,6 @@ fn error_details() -> Result<FileDescriptorSet, Error> {
 }
 
 /// Describes the services of the client port.
-///
-/// Never inlined: where this stands twice in one function, Rust 1.95 and 1.96 let the second builder write into the list that the first one
-/// has freed (rust-lang/rust#155241).
-#[inline(never)]
 pub(super) fn builder() -> Result<Builder<'static>, Error> {
     let builder = Builder::configure()
         .register_encoded_file_descriptor_set(tercet_proto::FILE_DESCRIPTOR_SET)

@@ -248,6 +248,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::single_range_in_vec_init, reason = "it is a list of ranges")]
     fn damage_is_named_by_its_file_and_the_rest_is_counted() {
         let hole = Damage {
             group: 2,

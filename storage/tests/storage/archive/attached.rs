@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tercet_storage::archive::{Archive, ArchiveError, Codec, Fault, Progress};
 use tercet_storage::disk::{Disk as _, PowerLoss, SimDisk};
 use tercet_storage::folder::SimFolder;

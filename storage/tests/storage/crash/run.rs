@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_storage::disk::{Disk, PowerLoss, SegmentFile, SimDisk};
 use tercet_storage::format::BLOCK_BYTES;
 use tercet_storage::inspect::inspect_disk;

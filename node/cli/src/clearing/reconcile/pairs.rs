@@ -70,7 +70,7 @@ impl Link {
     fn texts(self, item: &Item, side: Side) -> Option<[&str; 4]> {
         let ids = &item.references;
         let is_bare = ids.strongest().is_none();
-        let one = |text| Some([text, "", "", ""]).filter(|_| !str::is_empty(text));
+        let one = |text| (!str::is_empty(text)).then_some([text, "", "", ""]);
         let may_be_post =
             if side == Side::File { ids.end_to_end_id.is_empty() } else { item.hold_key().is_some() };
         match self {

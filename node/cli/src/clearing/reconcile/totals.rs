@@ -52,8 +52,8 @@ pub(super) fn compare(table: &Table, source: &mut Source) {
             .rows()
             .filter(|row| !is_total(row))
             .try_fold(0_i128, |sum, row| sum.checked_add(amount(&row)?));
-        let of_sides = [debits, credits, debits.saturating_add(credits)]
-            .map(|sum| Some(sum).filter(|_| column == AMOUNT));
+        let of_sides =
+            [debits, credits, debits.saturating_add(credits)].map(|sum| (column == AMOUNT).then_some(sum));
         let mut sums = Sums::default();
         for row in table.rows_and_totals().filter(|row| is_filled(row, column)) {
             if !is_total(&row) {

@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -56,7 +56,7 @@ pub(crate) fn of(report: &Report) -> String {
                 p { "The leader of group " (leadership.group) ", which has the client's journal: " (leadership.to_string()) "." }
             }
             @if let Some(why) = &step.rto_not_tested { p { "This step did not test the RTO target: " (why) "." } }
-            (PreEscaped(picture(step)))
+            (Html::from_already_escaped(picture(step)))
             (marks(step))
             @if let Some(seen) = &step.external { (external(seen)) }
         }
@@ -67,7 +67,7 @@ pub(crate) fn of(report: &Report) -> String {
 }
 
 /// The banner with the verdict and the targets that were not tested.
-pub(crate) fn verdict(text: &str, has_passed: bool, has_reservation: bool, not_tested: &NotTested) -> Markup {
+pub(crate) fn verdict(text: &str, has_passed: bool, has_reservation: bool, not_tested: &NotTested) -> Html {
     let is_qualified = has_passed && (has_reservation || !not_tested.is_empty());
     let amber = is_qualified.then_some("color:var(--amber);background:var(--amber-soft)");
     html! {
@@ -90,7 +90,7 @@ pub(crate) fn when(begun: &str, ended: &str) -> String {
     readable().unwrap_or_else(|| format!("{begun} to {ended}"))
 }
 
-pub(crate) fn figure(name: &str, value: Option<String>, note: &str) -> Markup {
+pub(crate) fn figure(name: &str, value: Option<String>, note: &str) -> Html {
     html! { div { dt { (name) } dd { (value.as_deref().unwrap_or("-")) small { (note) } } } }
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn target(limit: &str, is_tested: bool) -> String {
 }
 
 /// What was reached, beside the targets.
-fn figures(report: &Report) -> Markup {
+fn figures(report: &Report) -> Html {
     let (probed, targets) = (report.probed.as_ref(), report.targets);
     let (rto, rpo) = (duration(targets.rto.0.as_secs_f64() * 1e3), format_count(targets.rpo));
     let sent =
@@ -121,7 +121,7 @@ fn figures(report: &Report) -> Markup {
     html! { dl { @for figure in figures { (figure) } } }
 }
 
-fn facts(report: &Report) -> Markup {
+fn facts(report: &Report) -> Html {
     let probed = report.probed.as_ref().map_or("none ran".into(), |probed| {
         let [refused, unknown] = [probed.refused, probed.unknown].map(format_count);
         format!("appended to journal {}: {refused} refused, {unknown} unknown", probed.journal)
@@ -133,7 +133,7 @@ fn facts(report: &Report) -> Markup {
 }
 
 /// What a takeover has given up.
-fn loss(takeover: &TakenOver) -> Markup {
+fn loss(takeover: &TakenOver) -> Html {
     html! {
         h2 { "What was lost" }
         p { (takeover.statement()) }
@@ -143,7 +143,7 @@ fn loss(takeover: &TakenOver) -> Markup {
 }
 
 /// The stages of an external fault, and the latency around it.
-fn external(seen: &Witnessed) -> Markup {
+fn external(seen: &Witnessed) -> Html {
     html! {
         p { (IS_EXTERNAL) " The step names " (seen.nodes.join(", ")) "." }
         (number_table(&Witnessed::STAGES, &seen.stage_rows()))
@@ -156,7 +156,7 @@ fn external(seen: &Witnessed) -> Markup {
 }
 
 /// A column of names, and columns of numbers. Nothing without a row.
-fn number_table(header: &[&str], rows: &[Vec<String>]) -> Markup {
+fn number_table(header: &[&str], rows: &[Vec<String>]) -> Html {
     let class = |column: usize| (column > 0).then_some("num");
     html! {
         @if !rows.is_empty() {
@@ -170,11 +170,11 @@ fn number_table(header: &[&str], rows: &[Vec<String>]) -> Markup {
     }
 }
 
-pub(crate) fn fact_table(rows: &[(&str, String)]) -> Markup {
+pub(crate) fn fact_table(rows: &[(&str, String)]) -> Html {
     html! { table { @for (name, value) in rows { tr { th { (name) } td { (value) } } } } }
 }
 
-pub(crate) fn check_table(checks: &[Value]) -> Markup {
+pub(crate) fn check_table(checks: &[Value]) -> Html {
     html! {
         table .checks {
             tr { th { "result" } th { "check" } th { "found" } th { "why it matters" } }
@@ -281,7 +281,7 @@ fn shading(step: &StepReport) -> String {
 }
 
 /// What the numbers in a step's picture stand for.
-fn marks(step: &StepReport) -> Markup {
+fn marks(step: &StepReport) -> Html {
     html! {
         @if !step.marks.is_empty() {
             table {

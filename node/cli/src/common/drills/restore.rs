@@ -2,7 +2,7 @@
 //!
 //! Invariants: it passes only if every check and every given target is met; every text is escaped in the page.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tercet_proto::canonical::sha256;
@@ -174,7 +174,7 @@ impl RestoreReport {
                 &note(self.targets.rpo_ms, self.not_tested.rpo.is_none()),
             ),
             figure("Missing entries", self.missing.map(format_count), counted),
-            self.unreadable.map_or_else(Markup::default, |count| {
+            self.unreadable.map_or_else(Html::default, |count| {
                 figure("Unreadable entries", Some(format_count(count)), "lost in a hole of the log")
             }),
         ];

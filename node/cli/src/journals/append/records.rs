@@ -239,7 +239,7 @@ impl Nesting {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use tercet_proto::{json, v1};
 
     use super::*;

@@ -1,6 +1,6 @@
 //! The payers and payees of an entry, and the names under which each may have claims.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tercet_proto::canonical::{EntryView, PostingView};
 use tercet_proto::v1::posting::Side;
 
@@ -16,7 +16,7 @@ pub(super) struct Bank<'a> {
     pub(super) amount: u128,
 }
 
-type Banks<'a> = SmallVec<[Bank<'a>; 2]>;
+type Banks<'a> = SmallVec<Bank<'a>, 2>;
 
 /// The payers and the payees. The usual entry has one of each, and needs no memory.
 pub(super) fn banks<'a>(journal: &'a Journal, entry: &EntryView<'a>) -> [Banks<'a>; 2] {
@@ -49,9 +49,9 @@ pub(super) struct Spelling<'a> {
 }
 
 /// The bank's own name first.
-pub(super) fn spellings<'a>(journal: &'a Journal, bank: &Bank<'a>) -> SmallVec<[Spelling<'a>; 2]> {
+pub(super) fn spellings<'a>(journal: &'a Journal, bank: &Bank<'a>) -> SmallVec<Spelling<'a>, 2> {
     let other = |name, until| Spelling { name, is_present: false, until };
-    let mut all = smallvec![Spelling { name: bank.name, is_present: true, until: None }];
+    let mut all = SmallVec::from([Spelling { name: bank.name, is_present: true, until: None }]);
     all.extend(journal.accounts.former_names(bank.name).iter().map(|name| other(name.as_str(), None)));
     all.extend(
         journal.accounts.former_parent(bank.name, bank.account).map(|(name, seq)| other(name, Some(seq))),

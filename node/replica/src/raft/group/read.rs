@@ -233,7 +233,7 @@ impl Group {
         let (known, term) = (self.gate.placed().known.geo, self.term());
         let term_at = |index| self.params.log.point(self.params.group, index).map(|point| point.term);
         let ledger = self.state.ledger();
-        let regime = Some(ledger.regime()).filter(|_| !ledger.is_alone())?;
+        let regime = (!ledger.is_alone()).then(|| ledger.regime())?;
         let degraded_at = regime.degraded().map(|degraded| degraded.since_index);
         let certain_term = degraded_at.and_then(term_at).unwrap_or(term);
         regime

@@ -77,7 +77,6 @@ enum Ends {
     Abandoned,
 }
 
-#[expect(clippy::large_enum_variant, reason = "the large one lives as long as the stream")]
 enum Stage {
     /// The mutex is never locked. It only makes the future `Sync`, as openraft demands of a network.
     Opening(Mutex<BoxFuture<'static, Result<Answers, String>>>),

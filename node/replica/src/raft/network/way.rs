@@ -53,10 +53,6 @@ impl Way {
 }
 
 /// The answers of an open append stream.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "the large one is production's, and lives as long as its stream"
-)]
 pub(super) enum Answers {
     Grpc(Streaming<v1::PeerAppendResponse>),
     Carried(CarriedAnswers),

@@ -2,8 +2,8 @@
 
 use std::convert::Infallible;
 
-use rand_of_openraft::rngs::ThreadRng;
-use rand_of_openraft::{TryRng, rng};
+use rand::rngs::ThreadRng;
+use rand::{TryRng, rng};
 
 use super::current_scope;
 

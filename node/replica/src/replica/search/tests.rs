@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tercet_proto::canonical::{BusinessDate, Hash};
 use tercet_proto::refusal::Refusal;
 use tercet_storage::folder::{Folder, SimFolder};
