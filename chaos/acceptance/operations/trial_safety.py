@@ -101,7 +101,9 @@ def losses(dir):
         cluster["b1"].says("access", "apply", harmless, certs=admin)
         is_true_at(cluster["b1"], becomes(cluster, DEGRADED))
         # A stolen key can be locked out at the price of payments.
-        cluster["b1"].says("access", "apply", table(cluster, 'who = "node/5"'), "--force", certs=admin)
+        # Whether c1 still gets the table that denies it is a race.
+        said = cluster["b1"].command("access", "apply", table(cluster, 'who = "node/5"'), "--force", certs=admin)[1]
+        assert "the access table is version" in said, said
         becomes(cluster, REFUSED, geo="no_leader")
 
         cluster.kill("b1")

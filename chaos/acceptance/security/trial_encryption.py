@@ -87,8 +87,12 @@ class Bank(Cluster):
         for node in nodes:
             node.assert_starts()
 
+    def found(self) -> None:
+        for node in self:
+            self.launch(node, more=() if node.name in self.flags else ("--unencrypted",))
+
     def begin(self) -> None:
-        self.launch(*self)
+        self.found()
         self.whole().registered()
         eventually(partial(self["a1"].client.create_journal, JOURNAL, accounts=[ACCOUNT]))
 
@@ -354,7 +358,7 @@ def keyless(dir: Path, entries: int) -> None:
         def remote_log() -> str:
             return str(run_tercet("inspect", remote.dir, *cluster.flags["c1"], code=None).stdout)
 
-        cluster.launch(*cluster)
+        cluster.found()
         cluster.whole()
         books_everywhere(cluster, entries)
         wait_for("four nodes are recorded", lambda: remote_log().count("is encrypted") == 4)

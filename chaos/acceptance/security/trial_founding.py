@@ -110,10 +110,34 @@ def without_tls(dir):
         assert refusal.reason != "APPROVAL_NEEDED", refusal
 
 
-STORIES = {story.__name__: story for story in (founded_once, without_a_table, without_tls)}
+def forgotten_key(dir):
+    """One founder lacks the key that the others have."""
+    with Cluster(dir, tls=True, start=False) as cluster:
+        run_tercet("keys", "new", dir / "node.key")
+        for node in cluster:
+            node.start(*([] if node.name == "c1" else ["--key-file", dir / "node.key"]), env=REAL)
+        assert cluster["c1"].wait_exit() == 78 and "--unencrypted" in cluster["c1"].said()
+        assert "\n  c1: " in init(cluster, TABLE, "--timeout", "1", code=1)
+        cluster["c1"].start("--unencrypted", env=REAL)
+        init(cluster)
+
+
+def denied_site(dir):
+    """A site that is down and denied can still take over, with the table before."""
+    with Cluster(dir, tls=True, start=False) as cluster:
+        cluster.start_all(env=REAL)
+        init(cluster)
+        cluster.kill("c1")
+        (dir / "denial.toml").write_text(TABLE + '[[denied]]\nwho = "svc/stolen"\n[[denied]]\nwho = "node/5"\n')
+        admin = ["--endpoint", cluster["a1"].endpoint, "--certs", cluster.pki.client("human/security")]
+        for _ in range(2):
+            assert "site west does not have it" in run_tercet("access", "apply", dir / "denial.toml", "--force", *admin, code=6).stderr
+
+
+STORIES = {story.__name__: story for story in (founded_once, without_a_table, without_tls, forgotten_key, denied_site)}
 
 
 @pytest.mark.patient
-@cases(*STORIES, long=["without_tls"], flag="--only")
+@cases(*STORIES, long=["without_tls", "forgotten_key", "denied_site"], flag="--only")
 def trial(dir):
     only_story(STORIES)(dir)

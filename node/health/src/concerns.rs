@@ -58,7 +58,8 @@ pub fn concerns(views: &[NodeView], level: u32) -> Vec<Concern> {
     let unconverted = led.iter().map(|group| group.unconverted_journals).fold(0, u64::saturating_add);
     let mut found = Vec::new();
     let mut add = |kind, message| found.push(Concern { kind, message });
-    if (1..u32::from(conversion::LEVEL)).contains(&level) {
+    let is_founded = views.iter().any(|view| view.status.as_ref().is_ok_and(|it| !it.cluster_id.is_empty()));
+    if is_founded && (1..u32::from(conversion::LEVEL)).contains(&level) {
         let why =
             format!("the cluster is at level {level}, so its journals lack rules: run `tercet level raise`");
         add(ConcernKind::LevelTooLow, why);
@@ -110,6 +111,7 @@ mod tests {
     fn kinds(level: u32, change: impl Fn(&mut v1::NodeStatus)) -> Vec<ConcernKind> {
         let group = v1::GroupStatus { role: "leader".into(), voter_ids: vec![1], ..Default::default() };
         let mut status = v1::NodeStatus { node: "a1".into(), groups: vec![group], ..Default::default() };
+        (status.cluster_id, status.trial) = ("c".into(), true);
         change(&mut status);
         let info = v1::NodeInfo { id: 1, name: "a1".into(), role: "voter".into(), ..Default::default() };
         concerns(&[NodeView { info, status: Ok(status) }], level).iter().map(|concern| concern.kind).collect()
@@ -119,6 +121,7 @@ mod tests {
     fn each_concern_is_found_and_a_sound_cluster_has_none() {
         use ConcernKind::*;
         assert_eq!(kinds(6, |_| {}), []);
+        assert_eq!(kinds(5, |status| status.cluster_id.clear()), [], "it is not founded");
         assert_eq!(kinds(5, |status| status.groups[0].unconverted_journals = 2), [LevelTooLow]);
         assert_eq!(kinds(6, |status| status.groups[0].unconverted_journals = 2), [NotConverted]);
         assert_eq!(kinds(6, |status| status.groups[0].has_emergency_policy = true), [EmergencyPolicy]);

@@ -4,16 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use tercet_ledger::access::Table;
-use tercet_proto::tls::Who;
 use tercet_proto::views::{self, NodeState, NodeView};
 
 use crate::without_strangers;
 
-/// The sites of which no voter is known to hold `table`, which has this version. A voter that the table denies can never be told, and is
-/// left out. None: no node that holds the table answers.
+/// The sites of which no voter is known to hold the table with this version. A site whose voters the table denies counts, too: it can
+/// still take over. None: no node that holds the table answers.
 #[must_use]
-pub fn sites_without(views: &[NodeView], table: &Table, version: u64) -> Option<Vec<String>> {
+pub fn sites_without(views: &[NodeView], version: u64) -> Option<Vec<String>> {
     let views = &*without_strangers(views);
     let up = views.iter().filter(|view| views::state(views, view) == NodeState::Up);
     // A table's version is its index in the log of group 0.
@@ -24,11 +22,7 @@ pub fn sites_without(views: &[NodeView], table: &Table, version: u64) -> Option<
         applied.iter().filter(|(_, group)| group.is_leader()).flat_map(|(_, group)| &group.replicas);
     let flushed = flushed.filter(|replica| replica.matched_index >= version).map(|replica| replica.node_id);
     let holders: BTreeSet<u64> = applied.iter().map(|(id, _)| *id).chain(flushed).collect();
-    let is_denied = |view: &NodeView| {
-        let certificate = view.status.as_ref().ok().and_then(|status| status.certificate.as_ref());
-        table.denies(&Who::Node(view.info.id), certificate.map_or("", |certificate| &certificate.serial))
-    };
-    let voters = || views.iter().filter(|view| newest.voter_ids.contains(&view.info.id) && !is_denied(view));
+    let voters = || views.iter().filter(|view| newest.voter_ids.contains(&view.info.id));
     let has_it =
         |site: &&String| voters().any(|view| view.info.site == **site && holders.contains(&view.info.id));
     let sites: BTreeSet<&String> = voters().map(|view| &view.info.site).collect();

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 const LEASE: Duration = Duration::from_secs(5);
 
 /// What a node says to operators and callers.
-pub(crate) const WAITS_FOR_CLUSTER: &str = "this node belongs to no cluster yet. If the cluster has run before, look for its disks or restore it; \
-                                            only a new one is founded, with `tercet init`";
-pub(crate) const NO_TABLE: &str = "the cluster has no access table, so nobody may do anything: `tercet init --access FILE` applies the first one";
+pub(crate) const WAITS_FOR_CLUSTER: &str =
+    "this node belongs to no cluster yet. If the cluster has run before, look for its disks or restore it";
+pub(crate) const NO_TABLE: &str = "the cluster has no access table, so nobody may do anything";
 
 /// See the module's description.
 #[derive(Debug, Default)]

@@ -123,12 +123,10 @@ pub(crate) async fn ensure_removable(node: &Node, group: u32, voter: u64) -> Res
 }
 
 /// Waits a moment for a table to reach every site, and says whether it has. Runs on the leader of group 0.
-pub(crate) async fn reaches_every_site(node: &Node, table: &Table, version: u64) -> bool {
+pub(crate) async fn reaches_every_site(node: &Node, version: u64) -> bool {
     let began = Instant::now();
     while began.elapsed() < SPREAD_LIMIT {
-        if sites_without(&own_views(node, node.status()), table, version)
-            .is_some_and(|sites| sites.is_empty())
-        {
+        if sites_without(&own_views(node, node.status()), version).is_some_and(|sites| sites.is_empty()) {
             return true;
         }
         sleep(SPREAD_PAUSE).await;

@@ -147,9 +147,9 @@ impl Node {
                 .push(self.awaited.borrow().clone().unwrap_or_else(|| format!("{whom} before taking part")));
         }
         if self.fresh && self.identity.cluster_id().is_empty() && !self.founding.is_allowed() {
-            warnings.push(WAITS_FOR_CLUSTER.into());
+            warnings.push(format!("{WAITS_FOR_CLUSTER}; only a new one is founded, with `tercet init`"));
         } else if *self.access_known.borrow() && self.lacks_table() {
-            warnings.push(NO_TABLE.into());
+            warnings.push(format!("{NO_TABLE}; `tercet init --access FILE` applies the first one"));
         }
         warnings.extend(self.warn_of_others());
         // Only a node that takes part is told of new points.

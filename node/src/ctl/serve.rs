@@ -89,7 +89,7 @@ pub(crate) struct ServeArgs {
     keys: KeyArgs,
     #[command(flatten)]
     vault: VaultArgs,
-    /// Confirms a plain data directory for a node that was encrypted, or among nodes that all are. One start with it is enough
+    /// Confirms a plain data directory in a cluster that has encrypted nodes. One start with it is enough
     #[arg(long)]
     unencrypted: bool,
     #[command(flatten)]

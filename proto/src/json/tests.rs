@@ -50,7 +50,7 @@ fn bad_texts_are_refused_with_the_field() {
         ("\"245200\"", "\"12a\"", "postings[0].amount", "not a whole number"),
         ("\"245200\"", "\"\"", "postings[0].amount", "empty"),
         ("\"245200\"", "24.5", "postings[0].amount", "24.5 is not a whole number"),
-        ("\"245200\"", "9223372036854775808", "postings[0].amount", "out of range"),
+        ("\"245200\"", "9223372036854775808", "postings[0].amount", "too large"),
         ("\"245200\"", "\"9223372036854775808\"", "postings[0].amount", "too large"),
         ("\"245200\"", "true", "postings[0].amount", "boolean"),
         ("\"CREDIT\"", "\"left\"", "postings[1].side", "\"left\" is none of side_unspecified, debit, credit"),

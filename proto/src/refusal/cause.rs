@@ -101,6 +101,10 @@ causes! {
     RecordDamaged "record-damaged",
     /// The call needs an approval, and has none.
     ApprovalMissing "approval-missing",
+    /// The asked node belongs to no cluster yet.
+    NotFounded "not-founded",
+    /// The cluster has no access table.
+    NoAccessTable "no-access-table",
     /// The access table denies a node that a group needs.
     DenialStopsGroup "denial-stops-group",
     /// After the change, the loss of a zone or a node would stop the group.

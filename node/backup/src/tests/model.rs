@@ -215,7 +215,7 @@ impl World {
                 let kept = [0, 1].map(|group| self.history.logs[group].len().saturating_sub(2).max(1));
                 self.history.take_over(kept);
             }
-            // The services outlive the cluster, and meet the restored one.
+            // The services outlive the cluster, and meet the restored one's backup.
             20 if any % 3 == 0 => {
                 (0..2).for_each(|at| _ = self.run(at, None, false));
                 let was_open = [0, 1].map(|at| self.verify(at).is_some());
@@ -226,7 +226,9 @@ impl World {
                     place.told.retain(|_| was_open);
                     place.shelf.clear();
                     place.reported.clear();
-                    self.run(at, None, false);
+                    // The command refuses a first run with only some of the former keys.
+                    let given = Vec::from_iter(&place.told | &BTreeSet::from([SERVICE]));
+                    self.run(at, Some(&mut service(&self.places[at].store, &given)), false);
                 }
             }
             // A checkpoint after a round, which may be killed.

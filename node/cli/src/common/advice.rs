@@ -112,6 +112,8 @@ fn for_cause(cause: Cause, fact: &dyn Fn(&str) -> Option<String>) -> Option<Stri
         Cause::TakeoverBegun => "go on with `tercet takeover --resume`, or give it up with --abort".into(),
         Cause::TakeoverOver => "if a majority is lost again, begin with --plan".into(),
         Cause::Quarantined => "`tercet status` shows what the repair waits for".into(),
+        Cause::NotFounded => "only a new one is founded, with `tercet init`".into(),
+        Cause::NoAccessTable => "`tercet init --access FILE` applies the first one".into(),
         Cause::ApprovalMissing => "write it down with --ask FILE --reason WHY, have FILE signed (`tercet approval sign FILE`), then do it with --approved FILE --sig FILE".into(),
         Cause::DenialStopsGroup => "--force denies it all the same".into(),
         Cause::PlacementWeaker => "`tercet failback` lets nodes vote together".into(),

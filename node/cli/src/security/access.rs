@@ -129,7 +129,7 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
                 && is_admin(&args.endpoint, &table)
             {
                 even_unread(print(&format!("the access table is version {follows} already")))?;
-                return ensure_at_every_site(&client, &table, follows).await;
+                return ensure_at_every_site(&client, follows).await;
             }
             let warned = warn_of_holders(&toml, &table, &in_force);
             let toml =
@@ -160,7 +160,7 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
             // A table that only grants may be late. But a site that lacks the one before it may lack a denial, too.
             let old = Table::read(&in_force.toml).ok().filter(|_| follows > 0);
             let only_grants = old.is_some_and(|old| !old.loses_a_right_in(&table));
-            ensure_at_every_site(&client, &table, if only_grants { follows } else { now.version }).await
+            ensure_at_every_site(&client, if only_grants { follows } else { now.version }).await
         }
     }
 }
@@ -181,10 +181,10 @@ fn is_admin(endpoint: &EndpointArgs, table: &Table) -> bool {
 }
 
 /// Waits a moment for every site to hold this version.
-async fn ensure_at_every_site(client: &Client, table: &Table, version: u64) -> Result<(), Failure> {
+async fn ensure_at_every_site(client: &Client, version: u64) -> Result<(), Failure> {
     let began = Instant::now();
     let lacking = loop {
-        let lacking = gather(client).await.ok().and_then(|views| sites_without(&views, table, version));
+        let lacking = gather(client).await.ok().and_then(|views| sites_without(&views, version));
         if lacking.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }

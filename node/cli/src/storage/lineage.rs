@@ -120,6 +120,11 @@ impl Member {
     }
 }
 
+/// The first cluster of a log's history.
+pub(crate) fn origin_of(log: &mut dyn Log) -> Result<Option<ClusterId>, BackupError> {
+    Ok(log.read(0, 0, FORMED_WITHIN)?.iter().find_map(formed))
+}
+
 /// For a restored cluster that has no backup in this store yet: the newest backup of the same history, if the keys open it.
 pub(crate) fn predecessor(
     store: &Store,
@@ -132,7 +137,7 @@ pub(crate) fn predecessor(
     if others.is_empty() || others.contains(&cluster) {
         return Ok(None);
     }
-    let origin = log.read(0, 0, FORMED_WITHIN)?.iter().find_map(formed);
+    let origin = origin_of(log)?;
     let members = others.into_iter().filter_map(|other| member(store, other, keys));
     let newest = members.filter(|one| Some(one.origin) == origin).max_by_key(|one| one.newest_us);
     Ok(newest.and_then(|one| Repository::open(store, one.cluster, keys).ok()))

@@ -242,7 +242,7 @@ pub async fn set(node: &Node, request: v1::SetAccessRequest) -> Result<v1::Acces
         tracing::warn!("the new access table: {warning}");
     }
     let now = show(node)?;
-    let at_every_site = safety::reaches_every_site(node, &table, now.version).await;
+    let at_every_site = safety::reaches_every_site(node, now.version).await;
     Ok(v1::AccessTable { warnings, at_every_site, ..now })
 }
 

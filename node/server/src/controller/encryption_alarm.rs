@@ -34,27 +34,23 @@ fn recorded(node: &Node, id: u64) -> EncryptionRecord {
     }
 }
 
-/// Whether a directory of the node `id` must be encrypted: an earlier one was, or it is new among nodes that all are.
-pub(crate) fn is_expected(node: &Node, id: u64) -> bool {
-    // The nodes that found a cluster are registered one by one, and each is what its operator has made it.
-    let has_changed = node.electorate(0).at.0 > 0;
-    let Ok(zero) = node.group_zero() else { return false };
-    let ledger = zero.state().ledger();
-    let is_plain = |id| ledger.registered(id).is_some() && !ledger.expects_encryption(id);
-    let ids = || node.topology.nodes.iter().map(|entry| entry.id);
-    let are_all_encrypted = ids().any(|id| ledger.expects_encryption(id)) && !ids().any(is_plain);
-    !node.is_original(&ledger) && (ledger.expects_encryption(id) || has_changed && are_all_encrypted)
+/// Whether a new directory must be encrypted, or confirmed as plain: this node is encrypted, or knows of one that is.
+pub(crate) fn is_expected(node: &Node) -> bool {
+    wanted(node) == Some(true) || node.topology.nodes.iter().any(|entry| recorded(node, entry.id).expected)
 }
 
 /// Whether a new directory may take the cluster's entries, by the answers that have admitted it. If not, the node stops.
 pub(super) fn may_copy(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) -> bool {
     let newest = answers.values().max_by_key(|answer| answer.applied_index);
-    if wanted(node).is_some() || !newest.is_some_and(|answer| answer.expects_encryption) {
+    // There is no record yet at a founding, or right after a restore.
+    let has_encrypted_peer = answers.values().any(|answer| answer.wants_encryption == Some(true));
+    let needs_key = has_encrypted_peer || newest.is_some_and(|answer| answer.expects_encryption);
+    if wanted(node).is_some() || !needs_key {
         return true;
     }
     node.lacks_key.store(true, Ordering::Release);
     node.fail(
-        "it was encrypted, or all other nodes are, and without a key it would store their entries in plain text: start it with \
+        "it was encrypted, or other nodes are, and without a key it would store their entries in plain text: start it with \
          --key-file or --key-command, or confirm with --unencrypted; nothing was copied"
             .to_owned(),
     );
@@ -64,7 +60,7 @@ pub(super) fn may_copy(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) 
 /// On the leader of group 0: whether this process is about to refuse in [`may_copy`]. Its id must stay free for the next start.
 pub(super) async fn may_refuse(node: &Node, id: u64, process: Process) -> bool {
     let is_keyless = |answer: v1::HelloResponse| answer.wants_encryption.is_none() && answer.last_index == 0;
-    id != node.id() && is_expected(node, id) && greet(node, id, process).await.map_or(true, is_keyless)
+    id != node.id() && is_expected(node) && greet(node, id, process).await.map_or(true, is_keyless)
 }
 
 /// Keeps the newest record of this node that its peers report. So a directory that still copies the log raises no outdated alarm.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
+use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::tls::Who;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -313,12 +313,12 @@ where
             if is_known {
                 return guard.call(request).await;
             }
-            let why = if node.identity.cluster_id().is_empty() {
-                WAITS_FOR_CLUSTER
+            let refusal = if node.identity.cluster_id().is_empty() {
+                Refusal::new(Reason::Recovering, "", WAITS_FOR_CLUSTER).because(Cause::NotFounded)
             } else {
-                "this node does not know yet who may do what"
+                Refusal::new(Reason::Recovering, "", "this node does not know yet who may do what")
             };
-            Ok(refuse(Refusal::new(Reason::Recovering, "", why)).into_http())
+            Ok(refuse(refusal).into_http())
         }
     }
 }
@@ -367,7 +367,8 @@ where
         if node.lacks_table() {
             // Whoever installs it may see what it waits for.
             if act != Some(Act::Enter) {
-                let refusal = Refusal::new(Reason::PermissionDenied, "", NO_TABLE);
+                let refusal =
+                    Refusal::new(Reason::PermissionDenied, "", NO_TABLE).because(Cause::NoAccessTable);
                 return Either::Right(Box::pin(ready(Ok(refuse(refusal).into_http()))));
             }
         } else if let Some((caller, table)) = judged(node, Some(&connection)) {

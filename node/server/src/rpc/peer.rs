@@ -362,7 +362,7 @@ impl PeerService {
             belongs: this.belongs(from),
             recovering: !is_copied,
             wants_encryption: encryption_alarm::wanted(&this.node),
-            expects_encryption: is_copied && encryption_alarm::is_expected(&this.node, from),
+            expects_encryption: is_copied && encryption_alarm::is_expected(&this.node),
             speaks: crate::level::SPOKEN.into(),
             ..Default::default()
         };

@@ -1,6 +1,7 @@
 //! Decides whether `backup run` may begin a new backup.
 //!
-//! Invariant: without `--begin`, none begins in a store that the cluster knows, and none with only some keys of the original's backup.
+//! Invariant: without `--begin`, none begins in a store that the cluster knows, none with only some keys of the original's backup,
+//! and no restored cluster's first one in an empty store.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use tercet_backup::{BackupError, Store, StoreRequest, View, is_same_url};
 use tercet_storage::cipher::{Key, KeyId, WrappingKeys};
 
 use super::nodes::Live;
-use crate::storage::lineage::predecessor;
+use crate::storage::lineage::{origin_of, predecessor};
 
 /// A directory's path without links, as far as it exists. Any other URL stays as it is.
 fn resolved(url: &str) -> String {
@@ -39,6 +40,27 @@ pub(super) fn is_known(store: &Store, view: &View, live: &Live<'_>) -> Result<bo
 /// The keys of a former backup that seem forgotten. Whoever brings a new key has chosen the keys anew.
 fn forgotten(former: &BTreeSet<KeyId>, given: &BTreeSet<KeyId>) -> Vec<String> {
     former.difference(given).filter(|_| given.is_subset(former)).map(ToString::to_string).collect()
+}
+
+/// Refuses a restored cluster's first backup in an empty store, which may be the original's without its disk.
+pub(super) fn ensure_not_unmounted(
+    store: &Store,
+    view: &View,
+    live: &mut Live<'_>,
+) -> Result<(), BackupError> {
+    let is_first = live.ask_of_store(view, store.url(), 0, StoreRequest::Ask).is_empty();
+    // A writer's credentials need not allow this listing.
+    if !is_first || !store.clusters().is_ok_and(|all| all.is_empty()) || live.has_holes(Some(0)) {
+        return Ok(());
+    }
+    if origin_of(live)?.is_none_or(|origin| origin == view.cluster) {
+        return Ok(());
+    }
+    Err(BackupError::Refused(format!(
+        "this cluster was restored, and {} is empty. Is its disk mounted? To back up to a new store, give --begin, and every key that \
+         shall open it",
+        store.url()
+    )))
 }
 
 /// Refuses to begin a restored cluster's backup with only some of the keys that open the original's.

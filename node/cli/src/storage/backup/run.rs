@@ -80,7 +80,7 @@ pub(crate) struct RunArgs {
     /// Never begins a new backup, not even in a store that the cluster does not know
     #[arg(long)]
     existing: bool,
-    /// Begins a new backup with the given keys if the store has none, although the cluster knows the store, or an earlier key is left out
+    /// Begins a new backup with the given keys if the store has none, although the cluster knows the store or was restored, or an earlier key is left out
     #[arg(long, conflicts_with = "existing")]
     begin: bool,
     /// Ends after one complete point
@@ -307,6 +307,7 @@ impl Runner {
             let needs_existing =
                 self.args.existing || !is_insisting && begin::is_known(&self.store, &view, &live)?;
             if !needs_existing && !is_insisting {
+                begin::ensure_not_unmounted(&self.store, &view, &mut live)?;
                 begin::ensure_no_key_is_forgotten((&self.store, &self.keys), &view, &mut live)?;
             }
             self.writer.need_existing(needs_existing);

@@ -278,6 +278,16 @@ fn rehearse(
         chosen_after: began.elapsed(),
         started,
     };
+    if let (Some(live), Ok(newest)) = (live, &newest)
+        && live.knows_later_point(store.url(), *newest)
+    {
+        drill.checks.push(Check {
+            what: "find the last point that was reported".into(),
+            found: Err("the store was set back, or has lost points".into()),
+            why: "a store that was set back looks intact in itself",
+            mend: "find out why, and run `tercet backup run --repair`",
+        });
+    }
     let restored = drill.steps(&repository, newest, &scratch.path, now_us);
     let loss = restored.and_then(|(restored, epoch)| drill.compare(&restored, epoch, live));
     drill.report.missing = loss.map(|loss| loss.entries);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, stream};
-use tercet_backup::{ClusterId, EpochName, correction_us};
+use tercet_backup::{ClusterId, EpochName, PointName, correction_us, is_same_url};
 use tercet_ledger::epoch::Record;
 use tercet_ledger::ledger::{Journal, Ledger};
 use tercet_proto::canonical::{self, Hash};
@@ -40,6 +40,8 @@ pub(super) struct Live {
     pub(super) correction_us: i64,
     /// Those that the caller may read.
     journals: Option<Vec<v1::Journal>>,
+    /// The youngest point that each node was told of.
+    told: Vec<v1::BackupStatus>,
 }
 
 /// The clients' entries that the cluster has, and a plan lacks.
@@ -76,7 +78,16 @@ impl Live {
         let takeover = if epoch > 1 { client.certificate(epoch).await.ok() } else { None };
         let correction_us = correction_us(&clocks(&client).await);
         let journals = client.list_journals(Consistency::Linearizable).await.ok();
-        Ok(Self { client, id, epoch, takeover, correction_us, journals })
+        let views = gather(&client).await.unwrap_or_default();
+        let told = views.into_iter().filter_map(|view| view.status.ok()?.backup).collect();
+        Ok(Self { client, id, epoch, takeover, correction_us, journals, told })
+    }
+
+    /// Whether most nodes were told of a later point in the store at `url` than its `newest`.
+    pub(super) fn knows_later_point(&self, url: &str, newest: PointName) -> bool {
+        let is_later =
+            |told: &&v1::BackupStatus| is_same_url(&told.url, url) && told.name_us > newest.time_us;
+        self.is_in(newest.epoch) && 2 * self.told.iter().filter(is_later).count() > self.told.len()
     }
 
     /// Whether the cluster is in this epoch.

@@ -50,6 +50,8 @@ pub(super) struct Plan {
 struct Marks {
     #[serde(rename = "format")]
     _format: IgnoredAny,
+    #[serde(rename = "plan_sha256")]
+    _checksum: IgnoredAny,
 }
 
 /// What is restored from.
