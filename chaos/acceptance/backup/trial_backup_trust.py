@@ -61,8 +61,14 @@ def one_of_two_stores_is_set_back(cluster, north):
     assert "set back" in problem, problem
     assert not tercet(*verify, "--offline", env=env)["compared"]
     south("verify", *ask)
+    shutil.copytree(north.url, copy)
     north("run", "--once")
     north("verify", *ask)
+    north.url.rename(cluster.dir / "north-disk")
+    copy.rename(north.url)
+    drill = ["restore", "drill", "--from", north.url, "--key-file", north.key, "--out", cluster.dir / "drill", *ask]
+    assert "set back" in tercet(*drill, code=5)["verdict"]
+    north("run", "--once")
     # The cluster knows a store that is not its youngest, too, and under other names.
     south.url.rename(cluster.dir / "south-disk")
     (cluster.dir / "link").symlink_to(cluster.dir)

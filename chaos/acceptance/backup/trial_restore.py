@@ -307,6 +307,7 @@ def everything_is_gone(operator: Operator, restored: Named, before: list[Any], w
     plan = operator.read("plan.json")
     killed_restores(operator, restored)
     operator.restore(restored, heading)
+    assert "mounted" in operator.run("backup", "run", "--once", "--to", "unmounted", "--key-file", "backup.key", code=3)
     assert "--begin" in operator.run("backup", "run", "--once", "--to", operator.store, "--key-file", "backup.key", code=3)
     assert not (operator.store / plan["cluster_id"]).exists(), "a backup has begun without the key in the safe"
     for words in commands[at + 2 :]:
