@@ -10,6 +10,7 @@
 
 mod abandoned;
 mod accept;
+mod held;
 mod rates;
 mod secure;
 mod services;
@@ -24,17 +25,18 @@ use std::time::{Duration, Instant};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Limits;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 use abandoned::{Pause, Used};
 
 pub use abandoned::Allowance;
 pub use accept::{Doorway, Guest};
+pub use held::{Full, Held};
 pub use rates::Rates;
 pub use visitor::Visitor;
 
-/// How long a caller waits for memory before its request is refused.
-const ROOM_PATIENCE: Duration = Duration::from_secs(5);
+/// Each connection has this part of its origin's calls as a reserve. So a single payer is not shut out by a flood from its own address.
+const RESERVE_PARTS: usize = 2_048;
 
 /// The origin of a caller. Addresses that an attacker gets for free count as one origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -200,72 +202,6 @@ impl Shares {
     }
 }
 
-/// A reservation within a limit. Dropping it releases it.
-pub struct Held {
-    own: OwnedSemaphorePermit,
-    all: OwnedSemaphorePermit,
-}
-
-impl Held {
-    fn try_take(own: &Arc<Semaphore>, all: &Arc<Semaphore>, count: u32) -> Result<Self, Full> {
-        let own = own.clone().try_acquire_many_owned(count).map_err(|_| Full::Origin)?;
-        let all = all.clone().try_acquire_many_owned(count).map_err(|_| Full::Door)?;
-        Ok(Self { own, all })
-    }
-
-    async fn take(own: &Arc<Semaphore>, all: &Arc<Semaphore>, count: u32) -> Result<Self, Full> {
-        // A request for more than the limit would wait for ever, so the time-out ends it.
-        let taken = async {
-            let own = own.clone().acquire_many_owned(count).await.map_err(|_| Full::Origin)?;
-            let all = all.clone().acquire_many_owned(count).await.map_err(|_| Full::Door)?;
-            Ok(Self { own, all })
-        };
-        tokio::time::timeout(ROOM_PATIENCE, taken).await.unwrap_or(Err(Full::Origin))
-    }
-
-    /// Splits off a part that can be released separately. None if the reservation is smaller than that.
-    pub fn split(&mut self, count: usize) -> Option<Self> {
-        // Both permits have the same size.
-        Some(Self { own: self.own.split(count)?, all: self.all.split(count)? })
-    }
-
-    /// Releases all but `count`, and returns the rest.
-    #[must_use]
-    pub fn shrunk(mut self, count: usize) -> Self {
-        self.shrink(count);
-        self
-    }
-
-    /// Releases all but `count`.
-    pub fn shrink(&mut self, count: usize) {
-        for permit in [&mut self.own, &mut self.all] {
-            drop(permit.split(permit.num_permits().saturating_sub(count)));
-        }
-    }
-}
-
-/// The limit that was reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Full {
-    /// The limit of the caller's origin.
-    #[error("callers from this address have as many as they may")]
-    Origin,
-    /// The limit for all callers.
-    #[error("all callers together have as many as they may")]
-    Door,
-}
-
-impl Full {
-    /// The value for a metric's label.
-    #[must_use]
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::Origin => "address",
-            Self::Door => "total",
-        }
-    }
-}
-
 /// The refusal for a caller that has reached a limit.
 #[must_use]
 pub fn overloaded(what: &str, full: Full) -> Refusal {
@@ -350,6 +286,7 @@ impl Door {
             door: self.clone(),
             own,
             _place: place,
+            reserve: Arc::new(Semaphore::new(self.bounds.calls.each / RESERVE_PARTS)),
             abandoned,
             pause: Pause::default(),
             known: secure::Known::default(),
@@ -390,6 +327,7 @@ pub struct Connection {
     door: Arc<Door>,
     own: Arc<Shares>,
     _place: Held,
+    reserve: Arc<Semaphore>,
     abandoned: Used,
     pause: Pause,
     known: secure::Known,
@@ -405,7 +343,8 @@ impl Connection {
     /// # Errors
     /// The limit that was reached.
     pub fn call(&self) -> Result<Held, Full> {
-        self.counted(Held::try_take(&self.own.calls, &self.door.all.calls, 1))
+        let take = |own| Held::try_take(own, &self.door.all.calls, 1);
+        self.counted(take(&self.own.calls).or_else(|full| take(&self.reserve).map_err(|_| full)))
     }
 
     /// Whether [`Connection::spare_call`] may take a place. Half of all places are kept for separate calls.
@@ -442,7 +381,7 @@ impl Connection {
     /// Reserves memory for a request that has announced `count` bytes, and waits for it if necessary.
     ///
     /// # Errors
-    /// There was not enough within [`ROOM_PATIENCE`].
+    /// There was not enough within five seconds.
     pub async fn request_bytes(&self, count: u32) -> Result<Held, Full> {
         self.counted(Held::take(&self.own.request_bytes, &self.door.all.request_bytes, count).await)
     }
@@ -467,7 +406,7 @@ impl Connection {
     /// Reserves memory for an answer of `count` bytes, and waits for it if necessary.
     ///
     /// # Errors
-    /// There was not enough within [`ROOM_PATIENCE`].
+    /// There was not enough within five seconds.
     pub async fn answer_bytes(&self, count: u32) -> Result<Held, Full> {
         self.counted(Held::take(&self.own.answer_bytes, &self.door.all.answer_bytes, count).await)
     }
@@ -475,7 +414,7 @@ impl Connection {
     /// Reserves a turn on a blocking thread, and waits for it if necessary.
     ///
     /// # Errors
-    /// The turn did not come within [`ROOM_PATIENCE`].
+    /// The turn did not come within five seconds.
     pub async fn worker(&self) -> Result<Held, Full> {
         self.counted(Held::take(&self.own.workers, &self.door.all.workers, 1).await)
     }

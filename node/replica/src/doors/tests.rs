@@ -73,6 +73,14 @@ async fn who_wants_too_much_waits_for_room_and_not_for_ever() {
     assert_eq!(door.held_bytes(), 60);
 }
 
+#[test]
+fn a_flood_leaves_a_few_calls_to_another_connection_of_its_address() {
+    let door = Door::new("client", Bounds { calls: Bound { total: 16_384, each: 4_096 }, ..SMALL });
+    let [flood, payer] = [(); 2].map(|()| door.enter(Origin::Address(address("10.0.0.1"))).expect("room"));
+    let calls = [flood, payer].map(|caller| Vec::from_iter(std::iter::from_fn(|| caller.call().ok())));
+    assert_eq!(calls.each_ref().map(Vec::len), [4_098, 2]);
+}
+
 /// Otherwise streams full of requests could leave an address no call, not even one that asks for the status.
 #[test]
 fn what_can_wait_leaves_half_to_what_cannot() {
