@@ -38,7 +38,7 @@ pub struct Round {
     pub damage: Vec<Damage>,
     /// False if the point may need one of those. Others are spare wrapped keys, and objects of other epochs.
     pub is_whole: bool,
-    /// What the point lacks, because it is lost on every node. Known only if the round has met such a hole.
+    /// What the point lacks, because it is lost on every node. Known only to a repair, or if the round has stored such a hole.
     pub holes: Vec<Holes>,
     /// What an operator should know of the store and its keys.
     pub warnings: Vec<String>,
@@ -316,7 +316,7 @@ impl Writer {
         self.unbridged =
             if is_due || copier.has_stored_holes { repository.unbridged(&point)? } else { Vec::new() };
         damage.extend(self.unbridged.iter().cloned());
-        let holes = if copier.has_stored_holes { repository.holes(&point)? } else { Vec::new() };
+        let holes = if is_repair || copier.has_stored_holes { repository.holes(&point)? } else { Vec::new() };
         let is_whole = damage.is_empty();
         // A repair has looked at all of that.
         if is_due && !is_repair {
