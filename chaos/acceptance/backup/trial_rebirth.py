@@ -224,7 +224,7 @@ def beside(dir: Path) -> None:
         assert (after.epoch, after.standing, entries(c1)) == (2, "member", sum(group.entries for group in before.groups)), after
         assert [group.term for group in after.groups] == [group.term for group in before.groups]
 
-        backups.take(copy, copy["y"])
+        backups.take(copy, copy["y"], "--begin")
         chain = ask(copy["y"], "read", "--journal", "j")
         copy.stop()
         backups.restore(backups.plan(copy, third, "third"), third["p"], more=("--node-key-file", backups.key[1]))

@@ -50,7 +50,7 @@ class Operator:
     def __init__(self, dir: Path) -> None:
         self.dir, self.store, self.scratch = dir, dir / "store", dir / "scratch"
         self.scratch.mkdir()
-        self.words = {"s3://bank/ledger": str(self.store)}
+        self.words = {"s3://bank/ledger": str(self.store), "--certs /etc/tercet/a1": "--trial"}
         self.env = {name: value for name, value in os.environ.items() if not name.startswith("TERCET_")} | {"TMPDIR": str(self.scratch)}
 
     def page(self, heading: str, **more: str) -> list[list[str]]:

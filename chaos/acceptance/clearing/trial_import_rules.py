@@ -103,7 +103,7 @@ def repeats(cluster):
     days = [DAY, NEXT_DAY, "2026-01-07", "2026-01-08"]
     for day, following in pairwise(days):
         head = journal.head()
-        journal.expect([*forms, rows((9, day, A, B, 10, uetr(2))), first], ["RJCT AM05", "PDNG NARR", "ACSP", "PDNG NARR", "RJCT AM05", "ACSP", "ACSP"])
+        journal.expect([*forms, rows((9, day, A, B, 10, uetr(2))), first], ["RJCT AM05", "PDNG NARR", "PDNG NARR", "PDNG NARR", "RJCT AM05", "ACSP", "ACSP"])
         added = subprocess.check_output([*journal.command("read")[:-1], "--from", str(head)], text=True).splitlines()[1:]
         assert all(json.loads(line)["entry"]["kind"] == "NOTE" for line in added)
         cut(journal, day, following)

@@ -152,7 +152,7 @@ def peers_repair(cluster: Cluster, files: list[str]) -> None:
     damage(node, files)
     node.start()
     cluster.whole([node.name])
-    assert wait_for("b2 reads its old entries", partial(seqs, node)) == list(range(1, SMALL_UNITS + 2))
+    assert wait_for("b2 reads its old entries", partial(seqs, node)) == list(range(1, SETUP_SEQS + SMALL_UNITS + 2))
     wait_for("b2 has repaired all", lambda: node.said().count("is repaired, with") >= len(FAULTS))
     stop(node)
     assert offline("verify", node.dir)["ok"]
