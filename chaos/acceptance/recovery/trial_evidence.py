@@ -153,10 +153,11 @@ def begin_with_access_table(clerk):
     table = clerk.dir / "access.toml"
     admin = ["--certs", cluster.pki.client("human/security")]
     roles = grant("svc/trial", "clearing-operator", "operator", journals=["*"]) + grant("human/security", "security-admin")
+    roles += grant("svc/thief", "monitor") + grant("svc/other", "monitor")
 
-    def deny(*names):
+    def deny(*names, code=0):
         table.write_text(roles + "".join(f'[[denied]]\nwho = "svc/{name}"\n' for name in names) + ALONE)
-        clerk.ask("access", "apply", table, *admin)
+        clerk.ask("access", "apply", table, *admin, code=code)
 
     deny()
     return admin, deny
@@ -166,7 +167,7 @@ def denied_key(clerk):
     """A recovery is not finished while a key works that the lost history has denied."""
     admin, deny = begin_with_access_table(clerk)
     clerk.cut_off_remote()
-    deny("thief")
+    deny("thief", code=6)
     clerk.lose_the_city()
     deny("other")
     assert "NO LONGER DENIED: svc/thief" in clerk.ask("salvage", "salvage", "--book", code=6).stderr
@@ -187,7 +188,7 @@ def early_denial(clerk):
     pay_in_both_groups(clerk, "kept")
     clerk.cut_off_remote()
     resume_from(clerk, snapshots)
-    deny("thief")
+    deny("thief", code=6)
     clerk.lose_the_city()
     close_by_names(clerk)
     assert clerk.status()["stage"] == "salvage"

@@ -16,6 +16,7 @@ from kit.takeover import rejoin, take_over
 RTT_MS = 100.0
 DRILL = """name = "zones"
 mode = "live"
+expect_outage = true
 targets = { rto = "15s" }
 steps = [{ do = "fault", kind = "cut", site = "north", for = "1s" }]
 """
@@ -113,7 +114,9 @@ def trial(dir: Path) -> str:
         assert "nothing is left" in operator.do("failback", "--plan")
         (dir / "drill.toml").write_text(DRILL)
         assert operator.do("drill", "check", str(dir / "drill.toml")).endswith("during step 1, class geo is refused\n")
-        operator.do("drill", "run", str(dir / "drill.toml"), "--out", str(dir / "report"))
+        # No leader is lost, so the targets are not tested.
+        done = operator.tercet("drill", "run", str(dir / "drill.toml"), "--out", str(dir / "report"))
+        assert done.returncode == 6 and "drill zones: passed" in done.stderr, done
         operator.do("drill", "heal")
         operator.retire(gone)
 
