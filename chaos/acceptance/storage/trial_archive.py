@@ -190,7 +190,7 @@ def hole_is_filled(cluster: Cluster, file: str) -> None:
     wait_for("the hole is reported", lambda: bool((status := node.status()) and any(f"{file} has a hole" in said for said in status.warnings)))
     assert gauge(node, "tercet_archive", "holes") == 1 and seqs(node) is None
     assert f"{file} has a hole" in node.command("archive", "show")[1]
-    assert "damaged or lost records in its archive" in node.command("health")[1]
+    assert f"{node.name} has damaged or lost records" in node.command("health")[1]
     eventually(partial(node.client.append, JOURNAL, ["beside-the-hole"]))
     stop(node)
     assert offline("repair", "--data-dir", node.dir, "--from", cluster.dir / "aside/archive")["repaired"] == [file]
