@@ -75,7 +75,8 @@ async fn who_wants_too_much_waits_for_room_and_not_for_ever() {
 
 #[test]
 fn a_flood_leaves_a_few_calls_to_another_connection_of_its_address() {
-    let door = Door::new("client", Bounds { calls: Bound { total: 16_384, each: 4_096 }, ..SMALL });
+    let (connections, calls) = (Bound { total: 4, each: 2 }, Bound { total: 16_384, each: 4_096 });
+    let door = Door::new("client", Bounds { connections, calls, ..SMALL });
     let [flood, payer] = [(); 2].map(|()| door.enter(Origin::Address(address("10.0.0.1"))).expect("room"));
     let calls = [flood, payer].map(|caller| Vec::from_iter(std::iter::from_fn(|| caller.call().ok())));
     assert_eq!(calls.each_ref().map(Vec::len), [4_098, 2]);
