@@ -103,9 +103,12 @@ impl Refusal {
     }
 
     /// Like [`Reason::settles_earlier_attempts`], except for a duplicate reference: that may belong to a hold, which frees it if it is voided.
+    /// Nor does an unfunded wallet: that depends on the accounts and the linked entry, so a late attempt may be judged otherwise.
     #[must_use]
     pub fn settles_earlier_attempts(&self) -> bool {
-        self.reason.settles_earlier_attempts() && !self.metadata.contains_key("duplicate_of")
+        self.reason.settles_earlier_attempts()
+            && !self.metadata.contains_key("duplicate_of")
+            && self.cause() != Some(Cause::WalletUnfunded)
     }
 
     /// This refusal of one attempt, for a caller who has made an earlier one that may have been carried out. It stays definite only if it

@@ -423,5 +423,8 @@ mod tests {
         let conflict = Refusal::new(Reason::KeyConflict, "", "");
         assert!(matches!(after_loss(conflict.clone()), Some(ClientError::Refused(_))));
         assert!(matches!(after_loss(conflict.with("duplicate_of", "")), Some(ClientError::Unknown { .. })));
+        let unfunded =
+            Refusal::new(Reason::Unbalanced, "", "").because(crate::refusal::Cause::WalletUnfunded);
+        assert!(matches!(after_loss(unfunded), Some(ClientError::Unknown { .. })));
     }
 }

@@ -42,9 +42,10 @@ type Refused struct {
 func (refusal *Refused) Error() string { return refusal.Reason + ": " + refusal.Message }
 
 // settlesEarlierAttempts is false for a duplicate reference: that may belong to a hold, which frees it if it is voided.
+// So it is for an unfunded wallet, which depends on the journal's state.
 func (refusal *Refused) settlesEarlierAttempts() bool {
 	_, isDuplicate := refusal.Metadata["duplicate_of"]
-	return rules[refusal.Reason] == ruleSettling && !isDuplicate
+	return rules[refusal.Reason] == ruleSettling && !isDuplicate && refusal.Metadata["cause"] != "wallet-unfunded"
 }
 
 // Conn is a connection to a cluster that repeats calls. Give it to v1.NewLedgerClient. Goroutines may share it.

@@ -47,6 +47,7 @@ class Outcomes(unittest.TestCase):
             ("unknown", TAKEN, refused("REQUEST_MALFORMED")),
             (None, refused("KEY_INVALID"), refused("KEY_INVALID")),
             ("unknown", TAKEN, refused("KEY_CONFLICT", duplicate_of="")),
+            ("unknown", TAKEN, refused("UNBALANCED", cause="wallet-unfunded")),
             ("unknown", TAKEN, refused("CONDITION_FAILED")),
             ("unknown", refused("JOURNAL_NOT_FOUND")),
             ("unknown", refused("PERMISSION_DENIED")),

@@ -67,8 +67,9 @@ def classify_answer(code: str, message: str, name: str, metadata: dict[str, str]
 
 
 def settles_earlier_attempts(refusal: Refused) -> bool:
-    """A duplicate reference does not: it may belong to a hold, which frees it if it is voided."""
-    return refusal.reason.rule is Rule.SETTLING and "duplicate_of" not in refusal.metadata
+    """A duplicate reference does not: it may belong to a hold, which frees it if it is voided. Nor does an unfunded wallet."""
+    depends_on_state = "duplicate_of" in refusal.metadata or refusal.metadata.get("cause") == "wallet-unfunded"
+    return refusal.reason.rule is Rule.SETTLING and not depends_on_state
 
 
 class Attempts:

@@ -42,8 +42,8 @@ public class Refused extends TercetException {
     return Collections.unmodifiableMap(metadata);
   }
 
-  /** A duplicate reference does not: it may belong to a hold, which frees it if it is voided. */
+  /** A duplicate reference does not: it may belong to a hold, which frees it if it is voided. Nor does an unfunded wallet. */
   boolean settlesEarlierAttempts() {
-    return reason.rule == Reason.Rule.SETTLING && !metadata.containsKey("duplicate_of");
+    return reason.rule == Reason.Rule.SETTLING && !metadata.containsKey("duplicate_of") && !"wallet-unfunded".equals(metadata.get("cause"));
   }
 }
