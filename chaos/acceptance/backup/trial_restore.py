@@ -1,4 +1,4 @@
-"""The commands of docs/backup.md: the set-up, a wrong batch, the drill, and the loss of all five nodes under load.
+"""The manual's commands for a backup: the set-up, a wrong batch, the drill, and the loss of all five nodes under load.
 
     python chaos/acceptance trial_restore
     python chaos/acceptance trial_restore --entries 1000000    with so many more entries in the backup
@@ -28,7 +28,8 @@ from kit import NEAR_RTT_MS, ROOT, SETUP_SEQS, TERCET, Client, Cluster, Refused,
 from kit.sealed_days import BANKS, DAYS, UNSETTLED, Journal, payment, two_days
 from kit.takeover import lose_the_city
 
-PAGE = (ROOT / "docs/backup.md").read_text()
+PAGES = ["docs/operate/backup.md", "docs/operate/restore.md", "docs/operate/drills.md"]
+MANUAL = "\n".join((ROOT / page).read_text(encoding="utf-8") for page in PAGES)
 KILLS = 20
 # The golden history's key is no secret.
 GOLDEN_KEY = "printf %064d 1"
@@ -55,7 +56,7 @@ class Operator:
 
     def page(self, heading: str, **more: str) -> list[list[str]]:
         """The commands under a heading."""
-        section = re.split(r"^#+ ", PAGE.split(f"# {heading}\n")[1], flags=re.MULTILINE)[0]
+        section = re.split(r"^#+ ", MANUAL.split(f"# {heading}\n")[1], flags=re.MULTILINE)[0]
         text = "".join(section.split("```")[1::2])
         for old, new in (self.words | more).items():
             text = text.replace(old, new)
@@ -208,7 +209,7 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
         operator.restore(corrected, heading)
         assert books(corrected) == before
         if shutil.which("jq"):
-            (sift,) = re.findall(r"^jq .*?right\.ndjson$", PAGE, flags=re.MULTILINE | re.DOTALL)
+            (sift,) = re.findall(r"^jq .*?right\.ndjson$", MANUAL, flags=re.MULTILINE | re.DOTALL)
             subprocess.run(["sh", "-c", sift], cwd=operator.dir, check=True)
             operator.run(*operator.page(heading)[-1])
             assert [one["entry"]["key"] for one in books(corrected)[0][good:]] == ["right-1"]
