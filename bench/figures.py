@@ -30,6 +30,8 @@ CLOSING = "<!-- /figures -->"
 MIB = 1 << 20
 # On a virtual machine nearly every measurement has this warning, so it stands once, with the machine.
 STOLEN = re.compile(r"the hypervisor took (\d+) % of the CPU[^;]*")
+# `compare` says this of a flag for a store that it has not found. The table names that store as not measured.
+UNUSED_FLAG = "would have no effect"
 # In an open loop, one such pause of the bare disk decides the p99 of a whole rate.
 STALL_US = 100_000
 
@@ -152,7 +154,7 @@ class Measurements:
 
     def caption(self, name: str) -> str:
         """The command of a measurement that was made, and what disturbed it."""
-        own = [warning for warning in self.results[name]["warnings"] if not STOLEN.fullmatch(warning)]
+        own = [warning for warning in self.results[name]["warnings"] if not STOLEN.fullmatch(warning) and UNUSED_FLAG not in warning]
         if stall := stall_of(self[name]):
             own.append(f"one write to the bare disk took {duration(stall)}")
         warnings = "".join(f" Warning: {warning.rstrip('.')}." for warning in own)
