@@ -1,4 +1,4 @@
-"""The five commands of docs/deployment.md end in a monitored TLS cluster whose backup passes a drill, and the runbooks fit that cluster.
+"""The five commands of docs/operate/install.md end in a monitored TLS cluster whose backup passes a drill, and the runbooks fit that cluster.
 
 The machines run systemd and sshd. Certificates are renewed, the city fails back after a takeover, nodes are replaced, a zone takes the
 place of another, and the backup is restored. Playbooks are repeated, some after they were killed, and none goes on while the cluster
@@ -116,7 +116,7 @@ def approve(ops, block):
 
 
 def approve_replacement(ops, name):
-    return approve(ops, blocks_of("Replace a node", "operations")[0].replace("b2", name))
+    return approve(ops, blocks_of("Replace a node", "operate/routine")[0].replace("b2", name))
 
 
 def fail_back(ops, nodes):
@@ -183,12 +183,12 @@ def exchange_zone(dir, ops, nodes):
     play(ops, "deploy.yml", refusal="cluster.groups")
     nodes["a1"].sh("grep -x 'groups = 1' /etc/tercet/topology.toml")
 
-    (added,) = re.findall(r"^```toml\n(.*?)^```$", (ROOT / "docs/operations.md").read_text(), re.DOTALL | re.MULTILINE)
+    (added,) = re.findall(r"^```toml\n(.*?)^```$", (ROOT / "docs/operate/routine.md").read_text(), re.DOTALL | re.MULTILINE)
     far = re.search(r'"a-c" = ([\d.]+)', first)[1]
     file.write_text(first.replace("rtt_ms = {", f'rtt_ms = {{ "a-d" = {far}, "b-d" = {far}, "c-d" = {far},') + "\n" + added)
     kill_after(ops, "deploy.yml", "Restart the node", "b2")
     play(ops, "deploy.yml")
-    ops.sh(". ./env\n" + blocks_of("Add or remove a node", "operations")[0].replace("c2", "d1"))
+    ops.sh(". ./env\n" + blocks_of("Add or remove a node", "operate/routine")[0].replace("c2", "d1"))
     check_targets(ops, nodes)
 
     for name in ("c1", "c2"):

@@ -85,7 +85,7 @@ def trial(dir):
     assert new != old
     # Prometheus was not set up.
     ops.sh("sed -i '/^tercet_monitoring:/,$d; s|^    ansible_user: root|&\\n    tercet_operator_certs: /root/certs/ops.1|' hosts.yml")
-    call = blocks_of("Replace the nodes", "upgrades")[0].strip().rpartition("/")[2]
+    call = blocks_of("Replace the nodes", "operate/upgrade")[0].strip().rpartition("/")[2]
 
     def upgraded():
         return {name for name, node in nodes.items() if runs(node, f"tercet@{name}") == new}

@@ -1,4 +1,4 @@
-"""The installation by hand of docs/deployment.md, on six machines with systemd and the deb, ends in a TLS cluster with a backup and its timers.
+"""The installation by hand of docs/operate/install.md, on six machines with systemd and the deb, ends in a TLS cluster with a backup and its timers.
 
 Afterwards the package is installed again and removed, a node is killed, and a restored cluster runs in the same units beside the original.
 """

@@ -1,4 +1,4 @@
-"""A real API server takes the commands of docs/kubernetes.md, and real nodes run on what a kubelet would make of the stored objects.
+"""A real API server takes the commands of docs/operate/install.md, and real nodes run on what a kubelet would make of the stored objects.
 
 No pod runs. Each node gets a machine with its container's arguments, user and mounts. The first start is before any name resolves, on an
 empty volume that everybody may write to. The second is after the volume was given to the fsGroup, with the secret in its default mode. The Job
@@ -133,7 +133,7 @@ def trial(dir):
 
     here(API_SERVER)
     wait_for("the API server is ready", lambda: here("kubectl get --raw /readyz || true") == "ok", patience=120, pause=1)
-    (block,) = [block for block in blocks_of("Kubernetes", "kubernetes") if block.startswith("# In that copy\n")]
+    (block,) = [block for block in blocks_of("Kubernetes") if block.startswith("# In that copy\n")]
     here(f"{EDIT}\n{block}")
     # The namespace's level of pod security only warns of a StatefulSet.
     here("kubectl create namespace dry; kubectl label namespace dry pod-security.kubernetes.io/warn=restricted")

@@ -1,4 +1,4 @@
-"""Installs a cluster on machines as docs/deployment.md describes it."""
+"""Installs a cluster on machines as docs/operate/install.md describes it."""
 
 import json
 import os

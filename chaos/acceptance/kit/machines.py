@@ -119,7 +119,7 @@ def sh(script, *before, env=None, cwd=None, timeout=240):
     return done.stdout
 
 
-def blocks_of(heading, page="deployment"):
+def blocks_of(heading, page="operate/install"):
     """The shell blocks of a page of the manual from this heading to the next one of the second level."""
     section = (ROOT / f"docs/{page}.md").read_text().split(f"# {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"^```sh\n(.*?)^```$", section, re.DOTALL | re.MULTILINE)

@@ -38,7 +38,7 @@ def runbooks_exist():
     for page, anchor in links:
         headings = re.findall(r"(?m)^#+ (.*)", (ROOT / page).read_text())
         assert anchor in [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings], f"{page}#{anchor}"
-    manual, tests = (ROOT / "docs/monitoring.md").read_text(), (FILES / "alerts_test.yml").read_text()
+    manual, tests = (ROOT / "docs/operate/monitoring.md").read_text(), (FILES / "alerts_test.yml").read_text()
     for name in re.findall(r"- alert: (\w+)", rules):
         assert f"`{name}`" in manual and f'"{name}"' in tests, f"{name} is not documented or not tested"
     return len(links)

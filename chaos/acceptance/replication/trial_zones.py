@@ -1,4 +1,4 @@
-"""Zones and sites are added and retired as docs/operations.md says, and nothing depends on the first day's topology afterwards.
+"""Zones and sites are added and retired as docs/operate/routine.md says, and nothing depends on the first day's topology afterwards.
 
 c1 is replaced by d1 in a new site, under a load of class geo. The preferred zone is replaced by a new one, whose nodes have never heard of
 c1. Then the city is lost, d1 takes over, and the failback brings back today's voters.

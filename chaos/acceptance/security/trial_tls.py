@@ -92,7 +92,7 @@ def rotate(cluster, seconds, first):
 
 
 def new_authorities(cluster):
-    """The steps of docs/security.md, under load. Was: the new ones were for another cluster, and no node took what they had signed."""
+    """The steps of docs/operate/security.md, under load. Was: the new ones were for another cluster, and no node took what they had signed."""
     pki = cluster.pki
     former, pki.ca = pki.ca, pki.dir / "ca-2"
     pki.certs("init", "--ca", pki.ca, "--after", former)

@@ -127,7 +127,7 @@ tests:
               summary: >-
                 Site west is away, so payments are refused. To go on, and accept that new payments are lost if the city is lost, too,
                 run `tercet policy set --geo adaptive --site-lost west`.
-              runbook_url: docs/operations.md#work-without-the-remote-site
+              runbook_url: docs/operate/routine.md#work-without-the-remote-site
 
   - name: an emergency's policy and a conversion are not forgotten
     interval: 1m
