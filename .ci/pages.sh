@@ -45,14 +45,16 @@ drill() {
     "$TERCET_BIN" drill verify "$scratch/drill/report.json"
 }
 
-# The first commands of docs/clearing/clearing.md, as they stand there. Once more they change nothing; a settled session is not prepared again.
+# The commands of docs/clearing/day.md#a-day-from-files, as they stand there. Once more they change nothing; a settled session is not prepared again.
 day_from_files() {
-    local day=$scratch/day
+    local day=$scratch/day page=$tree/docs/clearing/day.md
+    # Where 0.5.0 has them.
+    [ -f "$page" ] || page=$tree/docs/clearing/clearing.md
     mkdir -p "$day/bin"
     ln -sf "$(realpath "$TERCET_BIN")" "$day/bin/tercet"
     ln -sfn "$tree/node" "$day/node"
-    awk '/^```sh$/ { on = 1; next } on && /^```$/ { exit } on' "$tree/docs/clearing/clearing.md" > "$day/day.sh"
-    grep -q '^tercet ' "$day/day.sh" || fail "docs/clearing/clearing.md does not begin with a block of commands"
+    awk '/^## A day from files$/ { found = 1 } found && /^```sh$/ { on = 1; next } on && /^```$/ { exit } on' "$page" > "$day/day.sh"
+    grep -q '^tercet ' "$day/day.sh" || fail "$page has no commands under \"A day from files\""
     grep -v '^tercet settle prepare ' "$day/day.sh" > "$day/again.sh"
     env -C "$day" PATH="$day/bin:$PATH" bash -e -o pipefail day.sh | tee "$day/first.out"
     env -C "$day" PATH="$day/bin:$PATH" bash -e -o pipefail again.sh > "$day/again.out"

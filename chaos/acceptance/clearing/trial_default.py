@@ -1,4 +1,7 @@
-"""The commands of docs/clearing/default.md, as they stand there. The central bank and the banks read the files, and end with the page's figures."""
+"""The commands of docs/clearing/settlement.md#when-a-bank-does-not-pay, as they stand there.
+
+The central bank and the banks read the files, and end with the page's figures.
+"""
 
 import json
 import os
@@ -16,7 +19,7 @@ DEPOSITS = {"collateral-A": 200_00, "fund": 300_00}
 @pytest.mark.patient
 @pytest.mark.covers("pay", "append", "session close", "settle prepare", "settle cover", "settle final", "settle repay")
 def trial(dir: Path) -> None:
-    page = (ROOT / "docs/clearing/default.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/clearing/settlement.md").read_text(encoding="utf-8").split("\n## When a bank does not pay\n")[1]
     session, ready, cover, final, late, rest = re.findall(r"^```sh\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     desk = dir / "desk"
     (desk / "bin").mkdir(parents=True)

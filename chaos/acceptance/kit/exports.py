@@ -9,7 +9,7 @@ import duckdb
 
 from kit import ROOT
 
-DUCKDB_VIEWS, SPARK_VIEWS, BALANCES, FLOWS, REFUSALS, PAYMENTS = re.findall(r"(?s)```sql\n(.*?)```", (ROOT / "docs/clearing/export.md").read_text())
+DUCKDB_VIEWS, SPARK_VIEWS, BALANCES, FLOWS, REFUSALS, PAYMENTS = re.findall(r"(?s)```sql\n(.*?)```", (ROOT / "docs/clearing/audit.md").read_text())
 Query = Callable[[str], list[Any]]
 
 
