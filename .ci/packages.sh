@@ -47,7 +47,7 @@ verify_units() {
         sed 's#^ExecStart=/usr/bin/tercet #ExecStart=/bin/true #' "$unit" > "$scratch/units/${unit##*/}"
     done
     SYSTEMD_UNIT_PATH=$scratch/units: systemd-analyze verify --man=no --recursive-errors=no tercet@a1.service tercet-backup.service \
-        tercet-{calendar,backup-prune,backup-verify}.{service,timer} 2>&1 | tee "$scratch/verify.out"
+        tercet-{calendar,backup-prune,backup-verify,import@AAAACNBJ,deliver@interbank}.{service,timer} 2>&1 | tee "$scratch/verify.out"
     [ ! -s "$scratch/verify.out" ] || fail "systemd-analyze has objections"
     echo "systemd-analyze accepts the units"
 }
