@@ -15,16 +15,14 @@ from pathlib import Path
 from links import links, tokens
 
 TRANSLATIONS = Path("docs/zh")
-# The originals that are not directly in docs/.
-ORIGINALS = {
-    "README.md": Path("README.md"),
-    "clearing.md": Path("docs/clearing/clearing.md"),
-    "first-payment.md": Path("docs/tutorials/first-payment.md"),
-}
 
 
 def original_of(translation: Path) -> Path:
-    return ORIGINALS.get(translation.name, TRANSLATIONS.parent / translation.name)
+    """The English page of the same name."""
+    if translation.name == "README.md":
+        return Path("README.md")
+    english = (page for page in TRANSLATIONS.parent.rglob(translation.name) if page.parent != TRANSLATIONS)
+    return next(english, TRANSLATIONS.parent / translation.name)
 
 
 def commands(page: Path) -> list[str]:

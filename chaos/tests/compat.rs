@@ -1,4 +1,4 @@
-//! The command line of the last release is still there (docs/compatibility.md).
+//! The command line of the last release is still there (docs/operate/upgrade.md#compatibility).
 
 #[path = "../../node/tests/node/compat/lists.rs"]
 mod lists;

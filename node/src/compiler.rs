@@ -1,4 +1,4 @@
-//! Decides whether a compiler is fit for production. build.rs includes this file, and docs/deployment.md states the rule.
+//! Decides whether a compiler is fit for production. build.rs includes this file, and docs/operate/install.md states the rule.
 
 /// Suffixes of compilers that are not stable releases. Any other suffix is a distribution's.
 const PRERELEASES: [&str; 3] = ["-beta", "-nightly", "-dev"];

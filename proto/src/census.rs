@@ -22,7 +22,7 @@ const LIST_MAX: usize = 1 << 14;
 /// Maximum number of elements at any depth. The largest message has fewer valid postings, because each takes at least 14 bytes.
 const TOTAL_MAX: usize = 400_000;
 /// A refusal names neither bound, because a request within it may still be too large.
-const LIMITS: &str = "docs/configuration.md has the limits";
+const LIMITS: &str = "docs/reference/configuration.md has the limits";
 
 /// A field that is repeated, or has repeated ones inside.
 struct Field {

@@ -57,7 +57,7 @@ impl ConnectArgs {
         Ok((endpoints, ClientOptions { certs, ..ClientOptions::default() }))
     }
 
-    /// Flags go before the context, as docs/command-line.md says of `tercet`.
+    /// Flags go before the context, as docs/reference/configuration.md#connect says of `tercet`.
     fn chosen(&self, variable: impl Fn(&str) -> Option<OsString>) -> Result<Context> {
         let below = match &self.context {
             Some(name) => read_context(name, &variable).context("--context")?,

@@ -9,7 +9,7 @@ import pytest
 from kit import ROOT, TERCET, skip
 from kit.surroundings import CHAOS
 
-# .ci/run takes these, for the guarantees of docs/developers/guarantees.md. All others are long.
+# .ci/run takes these, for the guarantees of docs/develop/guarantees.md. All others are long.
 MAIN = {
     "stale-leader",  # G2, G10
     "power-loss",  # G1

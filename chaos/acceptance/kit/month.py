@@ -73,7 +73,7 @@ class Session:
 
 
 class Replay:
-    """The rules of docs/clearing/clearing.md, import.md and settlement.md."""
+    """The rules of docs/clearing/journals.md, import.md and settlement.md."""
 
     def __init__(self, caps: dict[str, int]) -> None:
         self.caps = caps

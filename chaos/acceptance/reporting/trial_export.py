@@ -3,7 +3,7 @@
     python chaos/acceptance trial_export            with DuckDB
     python chaos/acceptance trial_export --spark    with pyspark, too, which needs Java 17
 
-The queries are those of docs/clearing/export.md.
+The queries are those of docs/clearing/audit.md#export-for-sql.
 """
 
 import json

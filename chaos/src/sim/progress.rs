@@ -1,7 +1,7 @@
 //! Demands progress while faults last, whenever the placement rule says that it is possible.
 //!
 //! Payments have to go on if some of the present voters run, reach each other, and are a majority in two zones. Slow disks are no excuse.
-//! They only lengthen the time that a failover may take, which is the bound of guarantee G5 (docs/developers/guarantees.md).
+//! They only lengthen the time that a failover may take, which is the bound of guarantee G5 (docs/develop/guarantees.md).
 //!
 //! Invariant: what is possible follows from the faults and from the voters in the logs, never from what the nodes think of each other.
 
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn the_manual_states_the_bound_that_is_checked() {
-        let manual = include_str!("../../../docs/developers/guarantees.md");
+        let manual = include_str!("../../../docs/develop/guarantees.md");
         for words in [
             format!("{} s and {FAILOVER_FLUSHES} flushes", FAILOVER.as_secs()),
             format!("every {RECORDS_PER_ROUND} records and every {} KiB", BYTES_PER_ROUND >> 10),

@@ -1,4 +1,4 @@
-# Scrapes one Tercet cluster over mutual TLS. docs/monitoring.md says how to use it.
+# Scrapes one Tercet cluster over mutual TLS. docs/operate/monitoring.md says how to use it.
 global:
   scrape_interval: 10s
   evaluation_interval: 10s

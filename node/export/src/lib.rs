@@ -1,4 +1,4 @@
-//! Exports a journal as Parquet files, each time what is new (docs/clearing/export.md).
+//! Exports a journal as Parquet files, each time what is new (docs/clearing/audit.md#export-for-sql).
 //!
 //! | file | purpose |
 //! |---|---|

@@ -76,7 +76,7 @@ impl Shape {
         [self.old, self.new].iter().all(|half| (half & nodes).count_ones() * 2 > half.count_ones())
     }
 
-    /// The oracle: docs/developers/guarantees.md, in bits.
+    /// The oracle: docs/develop/guarantees.md, in bits.
     fn accepts(&self, class: Class, nodes: u32) -> bool {
         let is_placed = |half: &u32| {
             let held = half & nodes;

@@ -529,7 +529,7 @@ mod tests {
     /// Regression: with the documented table nobody could make a journal or end a business day, and no operator could run a drill.
     #[test]
     fn the_documented_table_lets_everybody_do_their_work() {
-        let mut blocks = include_str!("../../../docs/security.md").split("```");
+        let mut blocks = include_str!("../../../docs/operate/security.md").split("```");
         let example = blocks.find_map(|block| block.strip_prefix("toml\n# access.toml\n")).expect("a table");
         let table = Table::parse(example).expect("valid");
         for (name, act, journal) in [

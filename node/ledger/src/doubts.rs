@@ -20,7 +20,7 @@ use crate::records::WAIVER;
 /// Maximum number of weekdays that a cut-off skips without a doubt. Easter closes so many in a row.
 const HOLIDAYS_IN_A_ROW: usize = 2;
 
-/// A kind of doubt. docs/clearing/production.md explains each.
+/// A kind of doubt. docs/clearing/journals.md explains each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
     SkippedDays,

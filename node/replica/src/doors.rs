@@ -2,7 +2,7 @@
 //!
 //! Each port has a [`Door`]. It counts open connections, open calls, and the bytes of half-received requests, per origin: without
 //! TLS the address is all that is known about a caller. Requests beyond a limit are refused or delayed, and other callers are not
-//! affected (docs/design/security.md). Answers are counted like requests, and so are the threads that work on reads.
+//! affected (docs/contributors/design-storage.md). Answers are counted like requests, and so are the threads that work on reads.
 //!
 //! Invariants: everything that is counted is released by a drop, so that no end of a connection or a call can leak it; a
 //! reservation is taken first from the origin's own share and then from the share of all callers, always in this order, so that

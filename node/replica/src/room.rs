@@ -3,7 +3,7 @@
 //! The log refuses entries before its last segment is full, but Raft cannot handle a refusal: its entries then wait in memory. So
 //! the space is checked before anything is proposed or accepted from a leader, with a margin for the entries under way. Entries
 //! also pile up in memory behind a disk that completes no write (frozen, suspended, or a controller that resets). Such a disk
-//! reports no error, and other nodes commit without it, so only the clock reveals it (docs/design/storage.md). While the log is idle, the
+//! reports no error, and other nodes commit without it, so only the clock reveals it (docs/contributors/design-storage.md). While the log is idle, the
 //! server's probes stand in for its writes.
 //!
 //! Invariants: only entries are refused; votes, truncations, reads and heartbeats continue; when there is space again, or the disk
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 /// At most this much of the time between two checks counts as a stall of the disk. The rest is this process' own delay.
 const LOOK_MAX: Duration = Duration::from_millis(300);
 /// Space in the last segment that clients must leave free: for the entries that leaders have in flight to a follower and that a
-/// proposer has in flight to its log, and then for the cluster's own entries (docs/design/storage.md has the calculation).
+/// proposer has in flight to its log, and then for the cluster's own entries (docs/contributors/design-storage.md has the calculation).
 const MARGIN_BYTES: u64 = 32 << 20;
 /// A disk counts as stalled if it has had work and completed nothing for this long.
 pub const STILL_AFTER: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@
 //!
 //! A start writes only a little (the identity, the index's own files, a probe). But it has to write, and a full disk is when nodes
 //! get restarted. So a running node keeps a file without content, and a start that finds no space removes it. It is created again
-//! when the disk has more free space than `limits.disk_reserve_bytes` demands (docs/design/storage.md).
+//! when the disk has more free space than `limits.disk_reserve_bytes` demands (docs/contributors/design-storage.md).
 //!
 //! Invariants: the file is removed only at a start; it never takes space while appends are refused for lack of it; an error while
 //! creating or removing it stops no node.

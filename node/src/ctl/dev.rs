@@ -43,7 +43,7 @@ const NEXT_STEPS: &str = "\
 Run the same command without --once to keep the cluster running; it then prints commands to try.
 Add --console to see the cluster in a browser.
 To send a payment from your own program, follow docs/tutorials/first-payment.md.
-For real money, see docs/clearing/production.md.";
+For real money, see docs/clearing/journals.md.";
 
 /// Explains the table of losses.
 const UNBOUNDED: &str = "\

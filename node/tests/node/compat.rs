@@ -1,4 +1,4 @@
-//! What released commits stored keeps opening, and what the last release offered keeps working (docs/compatibility.md).
+//! What released commits stored keeps opening, and what the last release offered keeps working (docs/operate/upgrade.md#compatibility).
 //!
 //! Invariant: everything expected here was recorded from the release itself, in `node/tests/fixtures`.
 

@@ -52,7 +52,7 @@ enum End {
     Silent(&'static str),
 }
 
-/// The table of docs/design/storage.md.
+/// The table of docs/contributors/design-storage.md.
 fn expected(node: State, log: State, index: State, proof: State) -> End {
     match (node, log, index, proof) {
         (Empty, ..) => End::Silent("NODE is damaged"),

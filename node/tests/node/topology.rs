@@ -1,4 +1,4 @@
-//! One topology: after the first start the cluster's own copy is the truth, and docs/configuration.md says for each field of a file what
+//! One topology: after the first start the cluster's own copy is the truth, and docs/reference/configuration.md says for each field of a file what
 //! becomes of another value.
 //!
 //! The faults: `groups` changed in the files made journals NOT_FOUND and their keys free again; one node's file with the sites of

@@ -1,7 +1,7 @@
 //! Hashes many entries side by side, one in each lane of the processor's vector registers.
 //!
 //! SHA-256 of one message is a sequence of steps, each of which waits for the one before. Sixteen messages take the same steps together.
-//! Without instructions for SHA-256 that is up to six times as fast (docs/design/ledger.md).
+//! Without instructions for SHA-256 that is up to six times as fast (docs/contributors/design-ledger.md).
 //!
 //! Invariant: the hashes are those of [`EntryHasher`](super::EntryHasher). Only applying uses this file; whoever reads or verifies entries
 //! computes their hashes with the other library.

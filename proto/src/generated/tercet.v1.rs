@@ -561,7 +561,7 @@ pub struct Amendment {
     /// Lets later holds state their own time-out, for good. `tercet verify` before 0.5.0 cannot check the journal then. Set no other field.
     #[prost(bool, tag = "8")]
     pub own_hold_timeouts: bool,
-    /// Gives the journal every rule: docs/clearing/production.md. The cluster appends it by itself, as seq 1 of a new journal, and to convert one
+    /// Gives the journal every rule: docs/clearing/journals.md. The cluster appends it by itself, as seq 1 of a new journal, and to convert one
     /// of an earlier release. Only the next two fields may be set beside it.
     #[prost(bool, tag = "9")]
     pub all_rules: bool,
@@ -5757,7 +5757,7 @@ pub struct AccessTable {
     #[prost(string, tag = "2")]
     pub toml: ::prost::alloc::string::String,
     /// Only in the answer of SetAccess: a sentence for each name in the table that matches nothing, with the name that is likely meant. A mistake
-    /// that concerns a production journal is refused as ACCESS_REFUSED instead (docs/security.md).
+    /// that concerns a production journal is refused as ACCESS_REFUSED instead (docs/operate/security.md).
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only in the answer of SetAccess: whether a voter of every site holds the table. Otherwise it is in force all the same, but a takeover by a
@@ -5776,7 +5776,7 @@ pub struct SetAccessRequest {
 /// What people have approved, with their signatures.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Approval {
-    /// The file that `--ask` has written, as it is: a JSON object (docs/security.md).
+    /// The file that `--ask` has written, as it is: a JSON object (docs/operate/security.md).
     #[prost(string, tag = "1")]
     pub asked: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]

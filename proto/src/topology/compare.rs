@@ -1,4 +1,4 @@
-//! Finds the fields in which two topologies differ, and the consequences: the table in docs/configuration.md.
+//! Finds the fields in which two topologies differ, and the consequences: the table in docs/reference/configuration.md.
 //!
 //! Invariants: every difference between two [`Agreed`] is found under exactly one rule, so [`differences`] is empty exactly when
 //! they are equal; [`may_follow`] never permits a change of a field that safety depends on: groups, sites, the locations of zones
@@ -21,7 +21,7 @@ pub enum Verdict {
 /// One row of the table.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// The field, as named in docs/configuration.md.
+    /// The field, as named in docs/reference/configuration.md.
     pub field: &'static str,
     /// What a node does when it starts, or when it learns the cluster's value.
     pub verdict: Verdict,
@@ -319,10 +319,10 @@ mod tests {
         }
     }
 
-    /// The table in docs/configuration.md is the same as this one.
+    /// The table in docs/reference/configuration.md is the same as this one.
     #[test]
     fn the_configuration_page_has_the_table() {
-        let page = include_str!("../../../docs/configuration.md");
+        let page = include_str!("../../../docs/reference/configuration.md");
         for rule in RULES {
             let verdict = match rule.verdict {
                 Verdict::Refused => "refused",
@@ -339,7 +339,7 @@ mod tests {
                 )
                 .collect();
             let row = format!("| {} | {verdict} | {command} |", fields.join(", "));
-            assert!(page.contains(&row), "docs/configuration.md lacks the row\n{row}");
+            assert!(page.contains(&row), "docs/reference/configuration.md lacks the row\n{row}");
         }
     }
 }

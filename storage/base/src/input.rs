@@ -1,4 +1,4 @@
-//! Reads a whole input up to a limit, so that a wrong path costs neither time nor memory. `docs/configuration.md` lists the limits.
+//! Reads a whole input up to a limit, so that a wrong path costs neither time nor memory. `docs/reference/configuration.md` lists the limits.
 //!
 //! Invariant: a file that is too large is refused by its size, unread. A pipe or a device is read to the limit, and no further.
 

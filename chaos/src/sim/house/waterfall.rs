@@ -1,4 +1,4 @@
-//! Who should bear each loss, and who should get each late payment, by the rules of `docs/clearing/default.md`. Pure, and naive on purpose:
+//! Who should bear each loss, and who should get each late payment, by the rules of `docs/clearing/settlement.md#when-a-bank-does-not-pay`. Pure, and naive on purpose:
 //! it shares no code with `tercet-clearing`, and computes every answer from the first cover on.
 //!
 //! It relies on the script: there is one fund and no collateral, a session has defaults in one currency, all covers come before the first

@@ -1,6 +1,6 @@
 //! Decides from a payment's elements which banks it is between, and whether it may be booked at all. Pure.
 //!
-//! Invariant: what changes who pays whom, how much, when or whether is obeyed, or refused by name. docs/clearing/import-rules.md has the table.
+//! Invariant: what changes who pays whom, how much, when or whether is obeyed, or refused by name. docs/reference/files.md has the table.
 
 use tercet_iso20022::message::{Chain, Header, Particulars};
 

@@ -86,12 +86,12 @@ fn reports(line: &str) -> bool {
 
 #[test]
 fn the_manual_lists_every_notice_with_its_reason() {
-    let page = fs::read_to_string(root().join("docs/notices.md")).expect("the page");
+    let page = fs::read_to_string(root().join("docs/reference/notices.md")).expect("the page");
     let table = page.lines().skip_while(|line| !line.starts_with("| notice |")).skip(2);
     let listed: Vec<&str> = table.take_while(|line| line.starts_with('|')).collect();
     let row = |notice: &Notice| format!("| `{}` | {} |", notice.name(), notice.why_harmless());
     let due: Vec<String> = Notice::ALL.iter().map(row).collect();
-    assert!(listed == due, "the table of docs/notices.md must be:\n{}", due.join("\n"));
+    assert!(listed == due, "the table of docs/reference/notices.md must be:\n{}", due.join("\n"));
     let names: BTreeSet<&str> = Notice::ALL.iter().map(|notice| notice.name()).collect();
     assert_eq!(names.len(), due.len(), "two notices have one name");
 }

@@ -1,4 +1,4 @@
-//! The session of docs/clearing/default.md without a cluster: A owes 1,000 and D 300; B gets 900 and C 400.
+//! The session of docs/clearing/settlement.md#when-a-bank-does-not-pay without a cluster: A owes 1,000 and D 300; B gets 900 and C 400.
 
 use std::path::Path;
 

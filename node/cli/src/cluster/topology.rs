@@ -74,7 +74,7 @@ Examples:
 
 The cluster's copy takes leader preferences, timing, and new sites, zones and learners from the file; `tercet member add` then sends a
 learner the log. Nodes, zones and sites that the file lacks are retired, which is refused while one of those nodes is a member.
-docs/configuration.md says for every field what changes it. A file that would change another one is refused (exit code 3), and nothing of it is taken.
+docs/reference/configuration.md says for every field what changes it. A file that would change another one is refused (exit code 3), and nothing of it is taken.
 Addresses, [storage], [limits] and [security] stay each node's own matter. Timing holds on each node from its next start.")]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]

@@ -82,7 +82,7 @@ Examples:
 
 Roles: reader, writer, deliverer and clearing-operator (they need journals), operator, security-admin, auditor, monitor. Whatever the table does not grant
 is refused, within a second also to connections that are open. `tercet init` applies the first table.
-docs/security.md says what else can stand in it.
+docs/operate/security.md says what else can stand in it.
 
 A table that takes a right away is in force at once, but the exit code is 6 until every site has it. Repeat the command to check again.")]
 pub(crate) struct ApplyArgs {

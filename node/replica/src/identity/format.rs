@@ -56,14 +56,14 @@ pub enum FormatError {
     /// Commit 0160162 wrote it.
     #[error(
         "it has an older format, that of commit {OLD_COMMIT}; keep it as it is: stop all nodes, put their directories into one folder, \
-         and carry them over with `tercet migrate OLD NEW` (docs/upgrades.md)"
+         and carry them over with `tercet migrate OLD NEW` (docs/operate/upgrade.md)"
     )]
     Old,
     /// It is at a level at which this version does not run.
     #[error(
         "it is at level {0}, and this version runs at level {oldest} or higher. Nothing was changed. Either upgrade the cluster to release 0.5.0 \
          while it serves, run `tercet level raise` there, and then upgrade to this version; or stop all nodes, and start each once with \
-         `tercet serve --migrate`, after which no release before 0.5.0 opens it (docs/upgrades.md)",
+         `tercet serve --migrate`, after which no release before 0.5.0 opens it (docs/operate/upgrade.md)",
         oldest = level::OLDEST
     )]
     Unmigrated(i64),

@@ -46,7 +46,7 @@ impl OlderPeers {
             format!("node {node} is at level {stated}, and this version runs at level {OLDEST} or higher");
         if self.refused.lock().replace((Instant::now(), stated)).is_none() {
             tracing::warn!(
-                "{why}: it takes part only with nodes that are migrated or raised (docs/upgrades.md)"
+                "{why}: it takes part only with nodes that are migrated or raised (docs/operate/upgrade.md)"
             );
         }
         Err(why)

@@ -1,7 +1,7 @@
 //! Checks that the parts of a data directory belong together: NODE, log, index and proofs. Pure, except for [`Traces::look`].
 //!
 //! A node's identity includes everything that it has ever acknowledged or voted. A node must not take part with a directory that
-//! has lost some of that, or that contains parts of another directory. docs/design/storage.md has the table of all combinations;
+//! has lost some of that, or that contains parts of another directory. docs/contributors/design-storage.md has the table of all combinations;
 //! the tests cover it.
 //!
 //! | part | what it states about the others |

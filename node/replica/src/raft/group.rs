@@ -165,7 +165,7 @@ fn config(cluster_name: &str, timing: Timing) -> Config {
         max_payload_entries: ENTRIES_PER_REQUEST_MAX,
         max_append_entries: Some(ENTRIES_PER_APPEND_MAX),
         heartbeat_min_interval: Some(heartbeat_spared_ms(timing)),
-        // Units and segments together are the whole log: docs/design/storage.md.
+        // Units and segments together are the whole log: docs/contributors/design-storage.md.
         snapshot_policy: SnapshotPolicy::Never,
         replication_lag_threshold: u64::MAX,
         // `standing` starts every election. openraft's fixed timer would interrupt those that wait for a slow disk.

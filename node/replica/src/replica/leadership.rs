@@ -3,7 +3,7 @@
 //! [`LeadershipPolicy`] makes the decisions; this module supplies the time and the actions. Before leadership moves, the chosen
 //! node is asked which nodes it reaches. A node that reaches fewer nodes than the leader would lose leadership again at once.
 //!
-//! A leader with a stalled disk gives leadership away at once (docs/design/storage.md): none of its proposals can become durable
+//! A leader with a stalled disk gives leadership away at once (docs/contributors/design-storage.md): none of its proposals can become durable
 //! locally, and the memory for waiting ones is limited. While its disk is stalled, the node is not a candidate for any leader
 //! (`Group::candidates`). After that it first has to be stable for a while again.
 //!

@@ -1,6 +1,6 @@
 //! Takes what people have approved, and lets operators' calls pass that have an approval; `crate::approval` says what is enough.
 //!
-//! An approval is an entry of the journal `_audit`, and so is each use of it (docs/design/security.md). A key of that journal has one entry only,
+//! An approval is an entry of the journal `_audit`, and so is each use of it (docs/contributors/design-storage.md). A key of that journal has one entry only,
 //! so the log decides that an approved call succeeds once, whichever nodes are asked.
 //!
 //! Invariants: signatures and roles are judged by the access table that this node follows at the moment of the call, and not only when the

@@ -1,6 +1,6 @@
 //! The two authorities of a cluster: one signs nodes, the other one clients.
 //!
-//! They are independent of each other, because each port trusts only one of them (docs/design/security.md).
+//! They are independent of each other, because each port trusts only one of them (docs/contributors/design-storage.md#certificates).
 //!
 //! Invariants: a certificate is for one name in the authorities' cluster, and says what it may be used for; nothing else in a request
 //! counts; it never outlives its authority; it is handed out only after the nodes' verifiers have accepted it.

@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn the_examples_of_the_clearing_guide_are_taken() {
-        let guide = include_str!("../../../../../docs/clearing/clearing.md");
+        let guide = include_str!("../../../../../docs/develop/payments.md");
         let lines = guide.lines().filter(|line| line.starts_with('{')).collect::<Vec<_>>().join("\n");
         let mut input = batches(&lines, 100);
         let mut lengths = Vec::new();

@@ -46,7 +46,7 @@ pub(super) fn no_answer(error: &str, backup: (String, String), clusters: &[(i64,
     let keys = if backup.1.is_empty() { " --key-file FILE" } else { &backup.1 };
     let plan =
         |flag| format!("tercet restore plan{from}{cluster}{keys} --topology new.toml --out plan.json{flag}");
-    let why = "Only if no node is left anywhere: write new.toml with a new cluster name (docs/backup.md), and plan a restore. Keep old disks.";
+    let why = "Only if no node is left anywhere: write new.toml with a new cluster name (docs/operate/restore.md), and plan a restore. Keep old disks.";
     let run = format!("tercet restore run plan.json --node NODE --data-dir DIR{keys}");
     Stage {
         name: "restore",

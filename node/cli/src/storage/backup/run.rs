@@ -200,7 +200,7 @@ impl Runner {
                     self.show(&view, &round)?;
                     if !round.damage.is_empty() {
                         let advice = match (self.args.repair, round.is_whole) {
-                            (true, _) => "see \"Clear damage\" in docs/backup.md",
+                            (true, _) => "see \"Clear damage\" in docs/operate/backup.md",
                             (false, true) => {
                                 "the newest point is not affected; try `tercet backup run --repair`"
                             }

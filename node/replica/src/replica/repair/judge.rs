@@ -18,7 +18,7 @@
 //! The leader's log decides, because this node would next acknowledge what that log contains. A leader of this node's own term has
 //! everything that it ever sent here, and a leader of a later term has everything that was committed (Raft, 5.4). Absence from a
 //! majority is not enough by itself: the leader of the entry's term may be alive, still count this node's former acknowledgement,
-//! and need only one more follower. Followers that have voted in a later term refuse it (docs/design/storage.md).
+//! and need only one more follower. Followers that have voted in a later term refuse it (docs/contributors/design-storage.md).
 //!
 //! The voters are those of the newest membership that this node or any answering node knows, with both halves while the members
 //! change. A majority of each half must have answered before absence proves anything, because a newer membership could have been

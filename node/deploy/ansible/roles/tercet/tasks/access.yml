@@ -25,7 +25,7 @@
         fail_msg: >-
           {% if tercet_access.rc == 0 %}
           The cluster has no access table, and without one this version refuses every client. Nothing was changed.
-          Grant each program and person its roles with `tercet access apply FILE`, and run this again. See docs/security.md.
+          Grant each program and person its roles with `tercet access apply FILE`, and run this again. See docs/operate/security.md.
           {% else %}
           The access table cannot be read: {{ tercet_access.stderr }}
           Nothing was changed. If the cluster is down, and you know that it has a table, add --skip-tags access.

@@ -6,5 +6,5 @@
     fail_msg: >-
       {{ inventory_hostname }} is at level {{ tercet_found.level }}, and a rolling upgrade to this version needs level 5. Nothing was changed.
       To keep serving, first upgrade to 0.5.0 with its own playbooks, and run `tercet level raise`.
-      Or stop all nodes, install this version, and start each node once with `--migrate` in TERCET_OPTIONS. See docs/upgrades.md.
+      Or stop all nodes, install this version, and start each node once with `--migrate` in TERCET_OPTIONS. See docs/operate/upgrade.md.
     quiet: true
