@@ -250,3 +250,14 @@ fn what_an_indirect_member_has_paid_is_in_doubt_once_it_is_a_direct_one() {
         );
     });
 }
+
+#[test]
+fn what_a_bank_has_paid_is_not_paid_again_once_it_is_an_alias_of_another() {
+    story(|house| {
+        each(house, &[("by-uetr D A 5 U1", BOOKED), ("by-id D A 6 T1", BOOKED), ("to-d A D 11 T2", BOOKED)]);
+        let (participant, role) = ("C".into(), Role::Internal.into());
+        let alias = AccountRule { participant, role, status: Status::Frozen.into(), ..Default::default() };
+        assert_eq!(house.append(account("alias:D", alias)), BOOKED);
+        each(house, &[("x C A 5 U1", DUPLICATE), ("x C A 6 T1", DUPLICATE), ("x A C 11 T2", DUPLICATE)]);
+    });
+}
