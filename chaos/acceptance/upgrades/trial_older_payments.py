@@ -1,7 +1,7 @@
 """What programs have paid at level 5 is not paid again after the raise, and the raise asks before it refuses what they are used to.
 
 habits    Only the journal whose program books separate fees is asked about the rules.
-recent    A switch runs through the raise. Its payments, those of 31 dates, and older holds are known afterwards.
+recent    A switch runs through the raise. Its payments, the payments and returns of 31 dates, and older holds are known afterwards.
 large     The leader dies while it reads a large journal, of which a block is lost on every node.
 """
 
@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import date, timedelta
 from functools import partial
 
-from kit import EXIT_REFUSED, LONG_RTT_MS, Cluster, cases, eventually, flip_bit, only_story, run_tercet, wait_for, wait_for_each
-from kit.importing import A, B
+from kit import EXIT_REFUSED, LONG_RTT_MS, Cluster, cases, eventually, flip_bit, json_lines, only_story, run_tercet, wait_for, wait_for_each
+from kit.importing import A, B, back, message
 from kit.refusals import reason_of
 from kit.settlement import Journal, named, pay
 
@@ -88,6 +88,8 @@ def recent(cluster):
     books.send(
         pay(A, B, 1, kind="POST", key="post", link=linked("POSTS", "late", late)), {"kind": "VOID", "link": linked("VOIDS", "voided", voided)}
     )
+    (returned,) = books.send(pay(A, B, 100_00, key="returned", references={"transaction_id": "returned"}))
+    books.send(pay(B, A, 30_00, kind="REVERSAL", link=linked("RETURNS", "returned", returned)))
     is_raised, paid = threading.Event(), []
 
     def switch(name):
@@ -109,6 +111,10 @@ def recent(cluster):
     line = {"key": "monthly", **by_id("oldest")}
     assert "--not-repeated" in books.append(line, code=EXIT_REFUSED)
     books.tercet("append", "--file", "-", "--not-repeated", stdin=json.dumps({"businessDate": books.date, **line}))
+    # The bank's file may mean the return that its program has booked.
+    (books.dir / "return.xml").write_text(message("M", back("R", "returned", B, A, 30, books.date)))
+    (answer,) = json_lines(books.tercet("import", "return.xml", "--sender", B, "--json", code=6)[0])
+    assert answer["status"] == "PDNG" and "--not-repeated" in str(answer["warnings"]), answer
 
 
 def large(cluster):
