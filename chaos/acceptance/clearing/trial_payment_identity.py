@@ -79,6 +79,13 @@ def rejected_row(j):
     j.expect(edited, "--not-repeated", f"{edited}#1", answers=["ACSP"] * 3, paid=6)
 
 
+def confirmed_file(j):
+    """Confirming a whole file lifts no rejection in it: the bank may have paid that row in another way."""
+    file = j.table("orders", "remark", "1,5,", "2,1,")
+    for flags in (("--reject", f"{file}#1"), ("--not-repeated", file)):
+        j.expect(file, *flags, answers=["RJCT MS03", "ACSP"], paid=1)
+
+
 def rejected_group_return(j):
     """It stays rejected when its payments come. Another does not grow with its message, and a stranger learns nothing from it."""
 
@@ -214,7 +221,7 @@ def weak_references(j):
 
 
 STORIES = (
-    undated_file, rows_with_one_id, statuses, rejected_row, rejected_group_return,
+    undated_file, rows_with_one_id, statuses, rejected_row, confirmed_file, rejected_group_return,
     two_payers, payee_collects_fees, alias_becomes_a_bank, strangers_copy,
     return_by_seq, return_beside_one_by_seq, returns_of_payment_and_cover,
     return_with_its_payments_id, return_of_a_delivery, one_request, hold_of_yesterday, covers, weak_references,
