@@ -38,8 +38,12 @@ def refused_starts(cluster):
     serve = ["serve", "--topology", node.topology, "--node", "a1"]
     assert "has no certificates" in run_tercet(*serve, "--data-dir", node.dir, env=REAL, code=2).stderr
     with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
-        said = run_tercet(*serve, "--data-dir", Path(memory, "new/a1"), "--certs", cluster.pki.dir / "a1", env=REAL, code=78).stderr
-        assert "is on tmpfs" in said and not any(Path(memory).iterdir()), said
+        for part in ("log", "archive"):
+            (cluster.dir / f"linked-{part}").mkdir()
+            (cluster.dir / f"linked-{part}" / part).symlink_to(memory)
+        for dir in (Path(memory, "new/a1"), cluster.dir / "linked-log", cluster.dir / "linked-archive"):
+            said = run_tercet(*serve, "--data-dir", dir, "--certs", cluster.pki.dir / "a1", env=REAL, code=78).stderr
+            assert "is on tmpfs" in said and not any(Path(memory).iterdir()), said
     assert not node.dir.exists()
 
 
