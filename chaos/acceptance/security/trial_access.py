@@ -272,6 +272,8 @@ def a_denial_has_to_reach_every_site(cluster, file):
     assert "site west does not have it" in apply(denial, 6)
     assert scraped(node, "svc/reader") == 403
     assert "already" in apply(denial, 6)
+    denial += "# It takes nothing more away, but the remote site still lacks the denial.\n"
+    assert "site west does not have it" in apply(denial, 6)
     cluster["c1"].start()
     wait_for("the remote site has the table", lambda: "already" in (said := apply(denial, None)) and "in force, but" not in said)
     assert scraped(cluster["c1"], "svc/reader") == 403
