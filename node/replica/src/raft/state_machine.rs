@@ -506,7 +506,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             let began = Instant::now();
             let applied = apply_time::counted(|| self.state.apply_entry(&entry.log_id, entry.payload))?;
-            self.state.workload.lock().note(began, Instant::now());
+            self.state.workload.lock().note(began, Instant::now(), applied.outcomes.len());
             self.state.applied.send_replace(entry.log_id.index);
             if let Some(responder) = responder {
                 responder.send(applied);
