@@ -3,6 +3,9 @@
 //! Ends are compared by equality. A smaller end need not be part of a greater one, because machines that were restored from snapshots
 //! can write other records at the same positions. Only a salvage, which has the logs, can tell.
 //!
+//! A record that cannot be read has no digest. Applying takes it for any record at its place, as every release has done. So a salvage
+//! decides by [`End::shows`] what it reports.
+//!
 //! Invariants: an end is never forgotten; a report with evidence closes a history only if all its ends are salvaged; a new end that is
 //! not salvaged opens the history again, however it was closed.
 
@@ -20,11 +23,17 @@ pub fn source_name(node: &str, epoch: u64) -> String {
     format!("{node}.epoch-{epoch}")
 }
 
-/// Whether two records are the same one. An unknown digest matches any.
+/// Whether the record that was `read` has all that is `known` of a record.
 #[must_use]
-pub fn is_same_record(one: &old_end::Record, other: &old_end::Record) -> bool {
-    (one.term, one.index) == (other.term, other.index)
-        && (one.digest == other.digest || one.digest.is_empty() || other.digest.is_empty())
+pub fn shows_record(read: &old_end::Record, known: &old_end::Record) -> bool {
+    (read.term, read.index) == (known.term, known.index)
+        && (known.digest.is_empty() || read.digest == known.digest)
+}
+
+/// Whether nothing tells two records apart. Without both digests, that is no proof.
+#[must_use]
+pub fn may_be_same_record(one: &old_end::Record, other: &old_end::Record) -> bool {
+    shows_record(one, other) || shows_record(other, one)
 }
 
 /// Comparisons of ends.
@@ -34,9 +43,14 @@ pub trait End {
     fn record(&self, group: u32) -> old_end::Record;
     fn point(&self, group: u32) -> LogPoint;
     fn is_of_same_directory(&self, other: &OldEnd) -> bool;
+    /// Whether each of its last records was read.
+    fn has_digests(&self) -> bool;
+    /// Whether nothing tells their last records apart.
     fn has_same_records(&self, other: &OldEnd) -> bool;
-    /// Whether both are the same end of the same directory.
+    /// Whether both are of the same directory, and nothing tells them apart.
     fn is_same(&self, other: &OldEnd) -> bool;
+    /// Whether it is the `known` end of the same directory, and lacks none of its digests.
+    fn shows(&self, known: &OldEnd) -> bool;
     /// Whether `other` shows that this directory has gone further in some group, or another way.
     fn is_outgrown_by(&self, other: &OldEnd) -> bool;
 }
@@ -64,19 +78,28 @@ impl End for OldEnd {
             == (other.in_epoch(), other.node_id, other.incarnation)
     }
 
+    fn has_digests(&self) -> bool {
+        !self.groups.is_empty() && self.groups.iter().all(|last| last.index == 0 || !last.digest.is_empty())
+    }
+
     fn has_same_records(&self, other: &OldEnd) -> bool {
         self.in_epoch() == other.in_epoch()
-            && groups(self, other).all(|group| is_same_record(&self.record(group), &other.record(group)))
+            && groups(self, other).all(|group| may_be_same_record(&self.record(group), &other.record(group)))
     }
 
     fn is_same(&self, other: &OldEnd) -> bool {
         self.is_of_same_directory(other) && self.has_same_records(other)
     }
 
+    fn shows(&self, known: &OldEnd) -> bool {
+        self.is_of_same_directory(known)
+            && groups(self, known).all(|group| shows_record(&self.record(group), &known.record(group)))
+    }
+
     fn is_outgrown_by(&self, other: &OldEnd) -> bool {
         let has_gone_on = |group| {
             other.point(group) >= self.point(group)
-                && !is_same_record(&self.record(group), &other.record(group))
+                && !may_be_same_record(&self.record(group), &other.record(group))
         };
         self.is_of_same_directory(other) && groups(self, other).any(has_gone_on)
     }
@@ -106,13 +129,24 @@ pub fn owner_of<'h>(
     own.filter_map(|(at, history)| Some((rank(history)?, at))).min().map(|(_, at)| at)
 }
 
-/// Whether everything up to an end is salvaged. A directory with another known end has to match its own: the salvage may have passed over
-/// entries because that directory lacked them.
+/// The salvaged ends that nothing tells from this one. A directory with another known end has to match its own: the salvage may have passed
+/// over entries because that directory lacked them.
+fn salvaged_like<'h>(history: &'h AbandonedHistory, end: &'h OldEnd) -> impl Iterator<Item = &'h OldEnd> {
+    let has_own = history.ends.iter().any(|known| known.is_of_same_directory(end));
+    let comparable = history.ends.iter().filter(move |known| !has_own || known.is_of_same_directory(end));
+    comparable.filter(|known| known.state() == EndState::Salvaged && known.has_same_records(end))
+}
+
+/// Whether everything up to an end is salvaged, as far as its digests tell.
 #[must_use]
 pub fn is_salvaged(history: &AbandonedHistory, end: &OldEnd) -> bool {
-    let has_own = history.ends.iter().any(|known| known.is_of_same_directory(end));
-    let mut comparable = history.ends.iter().filter(|known| !has_own || known.is_of_same_directory(end));
-    comparable.any(|known| known.state() == EndState::Salvaged && known.has_same_records(end))
+    salvaged_like(history, end).next().is_some()
+}
+
+/// Whether digests prove that everything up to an end is salvaged.
+#[must_use]
+pub fn is_proven_salvaged(history: &AbandonedHistory, end: &OldEnd) -> bool {
+    end.has_digests() && salvaged_like(history, end).any(End::has_digests)
 }
 
 /// Whether recording an end would change nothing.
@@ -233,6 +267,27 @@ mod tests {
             salvage: Some(report),
             by: "clerk".into(),
             ..Default::default()
+        }
+    }
+
+    #[test]
+    fn an_end_without_a_digest_proves_nothing() {
+        let with = |digest: &[u8]| {
+            let mut end = end(1, 9);
+            end.groups[0].digest = digest.to_vec().into();
+            end.set_state(EndState::Salvaged);
+            end
+        };
+        // Whether the copy shows the salvaged end, and whether it is proven to be salvaged.
+        for (copy, salvaged, expected) in [
+            (with(&[1]), with(&[1]), (true, true)),
+            (with(&[2]), with(&[1]), (false, false)),
+            (with(&[]), with(&[1]), (false, false)),
+            (with(&[1]), with(&[]), (true, false)),
+            (with(&[]), with(&[]), (true, false)),
+        ] {
+            let found = (copy.shows(&salvaged), is_proven_salvaged(&fenced(salvaged.clone()), &copy));
+            assert_eq!(found, expected, "{copy:?} {salvaged:?}");
         }
     }
 

@@ -186,6 +186,18 @@ impl Abandoned {
             && (0..).zip(groups).all(|(group, start)| end.point(group) <= start.last)
     }
 
+    /// The end of a fenced directory. If that cannot be read in full, and the history is closed, it is the salvaged end that the directory
+    /// has reported at this place.
+    pub fn as_reported(&self, end: v1::OldEnd) -> v1::OldEnd {
+        let is_report = |known: &&v1::OldEnd| {
+            known.basis() == Basis::Fenced
+                && known.state() == v1::old_end::State::Salvaged
+                && known.shows(&end)
+        };
+        let reported = self.stored.ends.iter().find(is_report).filter(|_| self.is_closed()).cloned();
+        reported.unwrap_or(end)
+    }
+
     /// Whether the last salvage has read a source of this name, or has tried to.
     pub fn has_read_by_name(&self, name: &str) -> bool {
         self.report().sources.iter().any(|read| read.trim_end_matches(UNREADABLE) == name)
@@ -212,7 +224,7 @@ impl Abandoned {
         }
         // An open history may need a further directory for its majority.
         let is_needless = !self.is_open() && old_ends::is_salvaged(&self.stored, end);
-        !is_needless && !evidence.read.iter().any(|read| read.is_same(end))
+        !is_needless && !evidence.read.iter().any(|read| read.shows(end))
     }
 
     /// What its verdict rests on without a proof. Empty: it is open, or proven.

@@ -40,7 +40,7 @@ mod tally;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tercet_ledger::old_ends::is_salvaged;
+use tercet_ledger::old_ends::is_proven_salvaged;
 use tercet_ledger::placement::Voter;
 use tercet_storage::LogPoint;
 use tercet_storage::mutants::Mutant;
@@ -88,7 +88,8 @@ impl<'a> Salvage<'a> {
             Scope::Through(newest) => history.is_tracked && *owner <= newest,
         };
         // A directory under a known name may be a better copy, and a backup that ends early may hold another branch.
-        let is_unchecked = self.order.book && history.was_booked() && !is_salvaged(&history.stored, end);
+        let is_unchecked =
+            self.order.book && history.was_booked() && !is_proven_salvaged(&history.stored, end);
         is_in_scope && (is_unchecked || history.has_not_seen(end))
     }
 

@@ -1,36 +1,48 @@
 //! Reads where old directories and the backup end, without replaying them.
 //!
-//! Invariants: nothing is changed; a directory needs no key for this.
+//! Invariants: nothing is changed; a directory needs no key for this, but its end may lack digests without one.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use tercet_backup::{ClusterId, EpochName, Point, Repository, Settings, Store};
-use tercet_ledger::epoch::Epoch;
+use tercet_backup::{BackupError, ClusterId, EpochName, Point, Repository, Settings, Store};
+use tercet_ledger::epoch::{Epoch, Standing};
 use tercet_proto::v1;
 use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, owner_of};
-use tercet_replica::identity::Resting;
+use tercet_replica::identity::{Resting, key};
 use tercet_replica::replica::copy::READY;
 use tercet_replica::succession::ends;
 use tercet_replica::succession::salvage::OldLog;
-use tercet_storage::cipher::WrappingKeys;
+use tercet_storage::cipher::{self, WrappingKeys};
 use tercet_storage::disk::open_read_only;
-use tercet_storage::{ClosedLog, LogError};
+use tercet_storage::folder::DirFolder;
+use tercet_storage::{ClosedLog, LogError, LogPoint};
 
 use super::abandoned::data_dirs_in;
 use crate::common::exit::Failure;
 use crate::common::output::hex;
 use crate::common::store_args::blocking;
 
-/// The segments of a directory's log. None: it has no log.
-pub(super) fn read_segments(dir: &Path, node: &Resting) -> Result<Option<OldLog>, LogError> {
-    let log = ClosedLog::read_disk(open_read_only(&dir.join("log"))?)?;
-    Ok(log.map(|log| OldLog {
-        node_id: node.node_id,
-        name: node.node.clone(),
-        incarnation: node.incarnation,
-        log,
-    }))
+fn old_log(node: &Resting, read: Result<Option<ClosedLog>, LogError>) -> Result<OldLog, String> {
+    let log = read.map_err(|error| error.to_string())?.ok_or("it holds no log")?;
+    Ok(OldLog { node_id: node.node_id, name: node.node.clone(), incarnation: node.incarnation, log })
+}
+
+/// The segments of a directory's log. They show where it ends, even if its records cannot be read.
+pub(super) fn read_segments(dir: &Path, node: &Resting) -> Result<OldLog, String> {
+    old_log(node, open_read_only(&dir.join("log")).map_err(LogError::from).and_then(ClosedLog::read_disk))
+}
+
+/// A directory's log with its archive, or only its segments if its key is not among these.
+pub(super) fn read_log(dir: &Path, node: &Resting, keys: &WrappingKeys) -> Result<OldLog, String> {
+    match key::unlock(dir, keys) {
+        Ok(key) => {
+            let folder = cipher::folder(DirFolder::new(dir), key.as_ref());
+            old_log(node, ClosedLog::read_dir_keyed(&dir.join("log"), key.as_ref(), folder))
+        }
+        Err(error) if matches!(error.locked(), Some(key::Locked::Key(_))) => read_segments(dir, node),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 /// Whether nothing in a directory shows that its log is damaged or cut short. Tools copy STORE after the segments.
@@ -44,6 +56,7 @@ pub(super) fn is_whole(dir: &Path, node: &Resting, old: &OldLog) -> bool {
 /// The old directories in a folder, or the folder itself, whose histories are `wanted`.
 pub(super) fn directories_in(
     folder: &Path,
+    keys: &WrappingKeys,
     all: &[Abandoned],
     wanted: &dyn Fn(usize) -> bool,
 ) -> Vec<(PathBuf, AtHand)> {
@@ -53,9 +66,12 @@ pub(super) fn directories_in(
         let epoch = node.epoch.epoch;
         let owner = owner_of(all, &node.cluster_id, epoch).filter(|owner| wanted(*owner))?;
         let cluster_id = all[owner].record.cluster_id;
-        let end = match read_segments(&dir, &node) {
-            Ok(Some(old)) => ends::of_old_log(&old, cluster_id, epoch),
-            Ok(None) | Err(_) => {
+        let end = match read_log(&dir, &node, keys) {
+            Ok(old) if node.epoch.standing == Standing::Fenced => {
+                all[owner].as_reported(ends::of_old_log(&old, cluster_id, epoch))
+            }
+            Ok(old) => ends::of_old_log(&old, cluster_id, epoch),
+            Err(_) => {
                 v1::OldEnd { node_id: node.node_id, node: node.node, ..ends::in_epoch(cluster_id, epoch) }
             }
         };
@@ -94,14 +110,10 @@ pub(super) async fn backed_up(
                     continue;
                 };
                 let point = last_point(&repository, name)?;
-                let groups = point.groups.iter().map(|group| v1::old_end::Record {
-                    term: group.last.term,
-                    index: group.last.index,
-                    ..Default::default()
-                });
+                let groups = point.numbered().map(|(group, _)| last_record(&repository, &point, group));
                 let end = v1::OldEnd {
                     node: BACKUP.to_owned(),
-                    groups: groups.collect(),
+                    groups: groups.collect::<Result<_, _>>()?,
                     ..ends::in_epoch(cluster, epoch)
                 };
                 found.push(BackedUp { repository: repository.clone(), point, found: AtHand { owner, end } });
@@ -110,6 +122,21 @@ pub(super) async fn backed_up(
         Ok(found)
     })
     .await
+}
+
+/// The last record of a group of a point. A damaged one has no digest.
+fn last_record(
+    repository: &Repository,
+    point: &Point,
+    group: u32,
+) -> Result<v1::old_end::Record, BackupError> {
+    let LogPoint { term, index } = point.groups[group as usize].last;
+    match repository.records(point, group, index..=index).next() {
+        None | Some(Err(BackupError::Damaged(_))) => {
+            Ok(v1::old_end::Record { term, index, ..Default::default() })
+        }
+        Some(read) => read.map(ends::of_record),
+    }
 }
 
 /// Opens the stores that hold a backup of this cluster as one. None: no store does. It blocks.

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tercet_clearing::Notice;
+use tercet_ledger::old_ends::End as _;
 use tercet_proto::v1::change_member_request::Change;
+use tercet_proto::v1::old_end::Basis;
 
 use crate::common::approvals::ApprovalArgs;
 use crate::common::catch_up;
@@ -18,12 +20,14 @@ use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
 use crate::common::members::{calls, change_all, changes};
 use crate::common::output::{notice, notify, print};
-use crate::recovery::ends::{is_whole, read_segments};
+use crate::recovery::ends::{is_whole, read_log, read_segments};
 use tercet_proto::client::Client;
 use tercet_recovery::abandoned;
 use tercet_replica::epoch::Standing;
 use tercet_replica::identity::{self, Resting};
 use tercet_replica::succession::ends::of_old_log;
+use tercet_replica::succession::salvage::OldLog;
+use tercet_storage::cipher::WrappingKeys;
 
 /// Arguments of `tercet rejoin`.
 #[derive(Debug, Args)]
@@ -112,9 +116,13 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
     let Some(client) = args.approval.client(&args.endpoint, client, calls(&changes)?).await? else {
         return Ok(());
     };
+    let log = read_log(data_dir, &old, &WrappingKeys::default()).or_else(|_| read_segments(data_dir, &old));
+    if let Ok(log) = &log {
+        ensure_end_is_new(&unapproved, &old, log).await?;
+    }
     // If all was done before, only the directory is left.
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
-    let unfenced = fence_and_record(&unapproved, data_dir, &mut old).await?;
+    let unfenced = fence_and_record(&unapproved, data_dir, &mut old, log).await?;
     if !identity::key::is_plain(data_dir) {
         notify(Notice::Unencrypted, "the old directory is encrypted, so start the node with its key");
     }
@@ -136,15 +144,41 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
     unfenced.filter(|_| kept.exists()).map_or(Ok(()), |why| Err(Failure::new(Exit::InPart, why)))
 }
 
+/// Refuses a directory that was put back after it had been fenced, if only a digest could tell its end from the recorded one. The cluster
+/// would take the two for the same.
+async fn ensure_end_is_new(client: &Client, old: &Resting, log: &OldLog) -> Result<(), Failure> {
+    let all = abandoned::all(client).await?;
+    let Some(owner) = abandoned::owner_of(&all, &old.cluster_id, old.epoch.epoch) else { return Ok(()) };
+    let end = of_old_log(log, all[owner].record.cluster_id, old.epoch.epoch);
+    let mut reported = all[owner].stored.ends.iter().filter(|known| known.basis() == Basis::Fenced);
+    if old.epoch.standing == Standing::Fenced
+        || end.has_digests()
+        || !reported.any(|known| known.is_same(&end))
+    {
+        return Ok(());
+    }
+    let why = format!(
+        "the directory of {} was put back after it had been fenced, and its last records cannot be read here: start the node once, so that \
+         it is fenced and reports them, and then run this again",
+        old.node
+    );
+    Err(Failure::new(Exit::Refused, why))
+}
+
 /// Fences the old directory, so that it can never resume its epoch, and tells the cluster where its logs end. Returns why it is not fenced.
-async fn fence_and_record(client: &Client, dir: &Path, old: &mut Resting) -> Result<Option<String>, Failure> {
-    let log = read_segments(dir, old).unwrap_or_else(|error| {
+async fn fence_and_record(
+    client: &Client,
+    dir: &Path,
+    old: &mut Resting,
+    log: Result<OldLog, String>,
+) -> Result<Option<String>, Failure> {
+    let unread = |why: &String| {
         notify(
             Notice::OldDirectory,
-            &format!("the old log cannot be read, so its end is not recorded: {error}"),
+            &format!("the old log cannot be read, so its end is not recorded: {why}"),
         );
-        None
-    });
+    };
+    let log = log.inspect_err(unread).ok();
     let whole = log.as_ref().filter(|log| is_whole(dir, old, log));
     let all = abandoned::all(client).await?;
     let Some(takeover) = all.last().and_then(|newest| newest.takeover()) else { return Ok(None) };

@@ -200,7 +200,10 @@ impl<'a> Facts<'a> {
     fn is_incomplete(&self, end: &OldEnd, directory: &Directory) -> bool {
         let is_elsewhere =
             |other: &OldEnd| self.branches.iter().any(|branch| branch.reaches(other) && !branch.reaches(end));
-        !directory.is_whole || self.ends.iter().any(|other| end.is_outgrown_by(other) && !is_elsewhere(other))
+        let lacks = |other: &OldEnd| {
+            end.is_outgrown_by(other) && !is_elsewhere(other) || end.is_same(other) && !end.shows(other)
+        };
+        !directory.is_whole || self.ends.iter().any(lacks)
     }
 
     /// The end of a directory as somebody's statement. Whoever hands in a fenced directory states that it is a complete copy.
@@ -225,7 +228,7 @@ impl<'a> Facts<'a> {
     }
 
     fn was_read(&self, end: &OldEnd) -> bool {
-        self.read.iter().any(|read| read.is_same(end))
+        self.read.iter().any(|read| read.shows(end))
     }
 
     /// The nodes whose logs of a group were carried on whole. For a proof, they must be unable to have gone back unnoticed.

@@ -3,11 +3,12 @@
 //! Under Raft's rules, what only the log that ends earlier holds was never committed. Those rules assume that no disk goes back. Machines
 //! that are restored from snapshots elect a leader again, and then clients hold receipts for both logs.
 //!
-//! Invariant: once a directory is known to have gone back or on, no log of its epoch is dismissed as a replaced leader's.
+//! Invariant: once a directory is known to have gone back or on, no log of its epoch is dismissed as a replaced leader's, and logs
+//! that cannot be compared are kept apart.
 
 use tercet_ledger::epoch::Epoch;
 use tercet_ledger::ledger::ProposalView;
-use tercet_ledger::old_ends::{End as _, is_same_record};
+use tercet_ledger::old_ends::{End as _, may_be_same_record};
 use tercet_proto::v1::OldEnd;
 use tercet_proto::v1::old_end::Basis;
 use tercet_replica::raft::codec::TAG_PROPOSAL;
@@ -16,12 +17,13 @@ use tercet_replica::succession::logs::committed_index;
 use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::mutants::Mutant;
 
-/// Whether `later` has another record than `earlier` at an index, or ends before it.
-fn differs_at(earlier: &OldLog, later: &OldLog, group: u32, index: u64) -> bool {
-    match (record_at(&earlier.log, group, index), record_at(&later.log, group, index)) {
-        (Some(one), Some(other)) => !is_same_record(&one, &other),
-        (Some(_), None) => later.log.range(group).is_some_and(|(_, last)| last < index),
-        (None, _) => false,
+/// Whether `later` has another record than `earlier` at an index, or ends before it. None: one of the records cannot be read.
+fn differs_at(earlier: &OldLog, later: &OldLog, group: u32, index: u64) -> Option<bool> {
+    let one = record_at(&earlier.log, group, index)?;
+    match record_at(&later.log, group, index) {
+        Some(other) if !may_be_same_record(&one, &other) => Some(true),
+        Some(other) => (!one.digest.is_empty() && !other.digest.is_empty()).then_some(false),
+        None => later.log.range(group).is_some_and(|(_, last)| last < index).then_some(true),
     }
 }
 
@@ -54,10 +56,12 @@ pub(super) fn have_forked(mut pair: [(&OldLog, &OldEnd); 2], known: &[OldEnd]) -
             let last = end.point(group);
             let has_term_twice = later.log.point(group, last.index) == Some(last);
             let has_other_end = known.iter().any(|other| end.is_outgrown_by(other));
-            differs_at(earlier, later, group, last.index)
+            let differs =
+                |index| differs_at(earlier, later, group, index).unwrap_or(has_resumed && index > 0);
+            differs(last.index)
                 && (has_resumed
                     || has_term_twice
                     || has_other_end
-                    || differs_at(earlier, later, group, committed(earlier, group, last.index)))
+                    || differs(committed(earlier, group, last.index)))
         })
 }

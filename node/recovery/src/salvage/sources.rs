@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tercet_ledger::epoch::{Epoch, Record, State};
 use tercet_ledger::ledger::Ledger;
-use tercet_ledger::old_ends::{End as _, is_same_record};
+use tercet_ledger::old_ends::{End as _, shows_record};
 use tercet_ledger::placement::Voter;
 use tercet_proto::v1;
 use tercet_replica::succession::ends::record_at;
@@ -150,17 +150,16 @@ impl Branch {
         })
     }
 
-    /// Whether these logs have the last record of each group of an end.
+    /// Whether these logs have the last record of each group of an end. Its place names a record only if its digest is not known, and its
+    /// epoch was not resumed.
     pub(super) fn reaches(&self, end: &v1::OldEnd) -> bool {
         let has_last = |(group, last): (u32, &v1::old_end::Record)| {
-            let mut found = self.logs.iter().filter_map(|old| record_at(&old.log, group, last.index));
+            let within = self.logs.iter().filter_map(|old| record_at(&old.log, group, last.index));
+            let mut found = self.ends.iter().map(|own| own.record(group)).chain(within);
             last.index == 0
-                || found.any(
-                    |record| if self.has_resumed { record == *last } else { is_same_record(&record, last) },
-                )
+                || found.any(|read| if self.has_resumed { read == *last } else { shows_record(&read, last) })
         };
-        self.epoch == end.in_epoch()
-            && (self.ends.iter().any(|own| own.has_same_records(end)) || (0..).zip(&end.groups).all(has_last))
+        self.epoch == end.in_epoch() && (0..).zip(&end.groups).all(has_last)
     }
 
     pub(super) fn replay(&self, places: &[Voter], sources: &dyn Sources) -> Result<Replayed<'_>, Error> {

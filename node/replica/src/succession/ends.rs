@@ -12,7 +12,7 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::MAX_GROUPS;
 use tercet_proto::v1;
 use tercet_proto::v1::old_end::{Basis, Record};
-use tercet_storage::{ClosedLog, LogError, LogPoint, SegmentLog};
+use tercet_storage::{ClosedLog, LogError, LogPoint, LogRecord, SegmentLog};
 
 use super::salvage::{OldLog, describe};
 use crate::epoch::{Epoch, Standing};
@@ -37,6 +37,12 @@ pub fn record_at(log: &ClosedLog, group: u32, index: u64) -> Option<Record> {
     }
 }
 
+/// A record that was read, as it is compared with that of another log.
+#[must_use]
+pub fn of_record(record: LogRecord) -> Record {
+    describe(record.point(), Some(record))
+}
+
 /// The record at an index of this node's log. None: it is not known to be committed, or this node cannot get it. A recovery
 /// must not depend on a store that was lost with the city.
 ///
@@ -54,9 +60,7 @@ pub(crate) async fn committed_record(
     let log = node.log().clone();
     let unreadable = |why: String| Refusal::new(Reason::Recovering, "record_at", why);
     match run_blocking(move || log.read(group, index..index + 1, 0)).await {
-        Ok(Ok(mut records)) => {
-            Ok(records.pop().map(|record| describe(LogPoint { term: record.term, index }, Some(record))))
-        }
+        Ok(Ok(mut records)) => Ok(records.pop().map(of_record)),
         Ok(Err(LogError::Rot { .. })) => Ok(None),
         Ok(Err(error)) if error.is_store_away() => Ok(None),
         Ok(Err(error)) => Err(unreadable(error.to_string())),

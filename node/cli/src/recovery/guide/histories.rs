@@ -55,8 +55,9 @@ impl Sources<'_> {
     async fn look(&self, all: &[Abandoned]) -> (Vec<PathBuf>, Vec<AtHand>, Option<Failure>) {
         let mut folders = Vec::new();
         let mut at_hand = Vec::new();
+        let keys = self.keys.load();
         for folder in self.folders {
-            let found = ends::directories_in(folder, all, &|_| true);
+            let found = ends::directories_in(folder, &keys, all, &|_| true);
             folders.extend((!found.is_empty()).then(|| folder.clone()));
             at_hand.extend(found.into_iter().map(|(_, found)| found));
         }
@@ -65,7 +66,7 @@ impl Sources<'_> {
             all[owner].is_tracked && (!all[owner].is_open() || all[owner].has_read_by_name(BACKUP))
         };
         if !self.from.is_empty() && (0..all.len()).any(is_compared) {
-            match ends::backed_up(self.from, &self.keys.load(), all, &is_compared).await {
+            match ends::backed_up(self.from, &keys, all, &is_compared).await {
                 Ok(epochs) => at_hand.extend(epochs.into_iter().map(|epoch| epoch.found)),
                 Err(failure) => return (folders, at_hand, Some(failure)),
             }

@@ -38,7 +38,8 @@ impl<'a> Given<'a> {
         let Self { from, keys, .. } = *self;
         let mut unread = Vec::new();
         for folder in self.folders {
-            for (dir, found) in ends::directories_in(folder, all, &|owner| !salvage.chosen().contains(&owner))
+            for (dir, found) in
+                ends::directories_in(folder, keys, all, &|owner| !salvage.chosen().contains(&owner))
             {
                 match disks::ensure_readable(&[dir], keys) {
                     _ if !salvage.may_hold_more(&found) => {}
