@@ -1,15 +1,16 @@
 //! Builds the data directory of a new cluster's node from the log of another cluster (docs/design/takeover.md).
 //!
 //! ```text
-//! each group:  the original's records from index 0 | the new voters | Rebirth
+//! each group:  the original's records from index 0 | the new voters | in group 0, all abandoned histories but the newest | Rebirth
 //! ```
 //!
 //! `units` writes the original's records. They are applied meanwhile, so the node's first start replays nothing. A group may begin with a
 //! checkpoint instead, whose tables and units `inherit` copies.
 //!
-//! Invariants: the two new records depend only on the original's records and on the [`Birth`], so they are the same on all nodes,
+//! Invariants: the new records depend only on the original's records and on what the plan says, so they are the same on all nodes,
 //! whichever release builds each; memory does not grow with the log; the directory is of no use before [`Builder::finish`] has returned.
 
+mod dropped;
 mod inherit;
 mod units;
 
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use futures::executor::block_on;
 use prost::Message as _;
 use tercet_proto::topology::Topology;
+use tercet_proto::v1::AbandonedHistory;
 use tercet_proto::v1::abandoned_history::Restore;
 use tercet_proto::v1::abandoned_history::restore::LogEnd;
 use tercet_storage::archive::{Archive, Cluster, Limits};
@@ -29,6 +31,7 @@ use tercet_storage::folder::DirFolder;
 use tercet_storage::index::{Index, TableOptions};
 use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
 
+pub use self::dropped::Dropped;
 pub use self::inherit::{Bequest, Heir};
 use self::units::{Fault, Units};
 use crate::access::Table;
@@ -130,6 +133,7 @@ pub struct Builder {
     resumed: BTreeMap<u32, u64>,
     /// Whether the operator has chosen an earlier moment than the backup's end.
     has_target: bool,
+    dropped: Vec<Dropped>,
     heir: Heir,
     index: Arc<Index>,
     log: OpenLog,
@@ -188,6 +192,7 @@ impl Builder {
             ledgers,
             resumed,
             has_target: false,
+            dropped: Vec::new(),
             heir,
             index,
             log,
@@ -198,6 +203,11 @@ impl Builder {
     /// Notes that the restore drops entries on purpose, so that salvage does not book them again by itself.
     pub const fn set_has_target(&mut self, has_target: bool) {
         self.has_target = has_target;
+    }
+
+    /// Notes the clusters and epochs that lie behind the cut, the oldest first. The new cluster asks for their salvage, too.
+    pub fn set_dropped(&mut self, dropped: Vec<Dropped>) {
+        self.dropped = dropped;
     }
 
     /// What writes the files of a checkpoint.
@@ -263,8 +273,12 @@ impl Builder {
             self.ledgers.iter().filter_map(Ledger::applied).map(|(term, index)| LogEnd { term, index });
         let cluster_id = self.birth.cluster_id.to_vec().into();
         let restore = Restore { cluster_id, kept: kept.collect(), has_target: self.has_target };
+        let is_tracked = level >= TRACKED_HISTORIES || !self.dropped.is_empty();
         for ledger in &mut self.ledgers {
-            let records = new_records(ledger, &self.birth, std::mem::take(&mut journals), level, &restore)?;
+            let at_cut = ledger.abandoned_by_restore(restore.clone()).filter(|_| is_tracked);
+            let histories =
+                at_cut.map(|at_cut| dropped::histories(at_cut, &self.dropped)).unwrap_or_default();
+            let records = new_records(ledger, &self.birth, std::mem::take(&mut journals), level, histories)?;
             records.iter().try_for_each(|record| apply(ledger, record))?;
             ends.push(records);
         }
@@ -272,14 +286,15 @@ impl Builder {
     }
 
     /// Writes each group's new records, its checkpoint, and the files that name the new cluster.
-    fn write(&mut self, ends: Vec<[LogRecord; 2]>) -> Result<(), Fault> {
+    fn write(&mut self, ends: Vec<Vec<LogRecord>>) -> Result<(), Fault> {
         let (log, identity) = (&self.log.0, &self.identity);
         self.units.finish(log)?;
-        for (ledger, [voters, rebirth]) in self.ledgers.iter_mut().zip(ends) {
+        for (ledger, records) in self.ledgers.iter_mut().zip(ends) {
+            let [voters, .., rebirth] = &records[..] else { return Err("a group has no rebirth".into()) };
             let (group, last) = (ledger.group(), rebirth.point());
-            let row = electorate::checkpoint_row(group, &voters)?;
+            let row = electorate::checkpoint_row(group, voters)?;
             let vote = vote_after_loss(last.term, None, identity.node_id());
-            block_on(durable(|done| log.append(group, vec![voters, rebirth], done)))?;
+            block_on(durable(|done| log.append(group, records, done)))?;
             log.save_committed(group, last)?;
             block_on(durable(|done| log.save_vote(group, vote, done)))?;
             // The node merges what it has inherited while it serves.
@@ -345,41 +360,48 @@ fn level_of(ledgers: &[Ledger]) -> u16 {
     ledgers.iter().map(of).max().unwrap_or(0)
 }
 
-/// The new voters, and the rebirth. That sets level 2, so a raise to the original's `level` follows it in the same proposal,
-/// and then the record of the history that the restore abandons.
+/// The new voters, and the rebirth. That sets level 2, so a raise to the original's `level` follows it in the same proposal, and then the
+/// newest of the `histories` that the restore abandons. Each older one has a proposal before it, because a record opens at most one.
 fn new_records(
     ledger: &Ledger,
     birth: &Birth,
     journals: Vec<(String, u32)>,
     level: u16,
-    restore: &Restore,
-) -> Result<[LogRecord; 2], BuildError> {
+    mut histories: Vec<AbandonedHistory>,
+) -> Result<Vec<LogRecord>, BuildError> {
     let group = ledger.group();
     let missing = || BuildError::Record { group, index: 0, why: "it is missing".into() };
     let (term, last) = ledger.applied().ok_or_else(missing)?;
     let mut voters: Vec<u64> = birth.topology.voters().map(|voter| voter.id).collect();
     voters.sort_unstable();
     // Every voter is restored with all that comes before, so that is placed in every class.
-    let mut proposal = ProposalBuilder::new(ProposalHeader {
-        leader: 0,
-        leader_clock_us: ledger.recorded_at_us(),
-        city_watermark: last + 1,
-        geo_watermark: last + 1,
-    });
-    proposal.push_prepared(&birth.command(group, journals)?);
+    let begin_proposal = || {
+        ProposalBuilder::new(ProposalHeader {
+            leader: 0,
+            leader_clock_us: ledger.recorded_at_us(),
+            city_watermark: last + 1,
+            geo_watermark: last + 1,
+        })
+    };
+    let open = |history: AbandonedHistory| Command::RecordHistory(history.encode_to_vec());
+    let mut rebirth = begin_proposal();
+    rebirth.push_prepared(&birth.command(group, journals)?);
     if group == 0 && level > REBORN {
-        proposal.push(&Command::RaiseLevel { level, outside: Vec::new() }).map_err(BuildError::input)?;
+        rebirth.push(&Command::RaiseLevel { level, outside: Vec::new() }).map_err(BuildError::input)?;
     }
-    if let Some(history) = ledger.abandoned_by_restore(restore.clone()).filter(|_| level >= TRACKED_HISTORIES)
-    {
-        proposal.push(&Command::RecordHistory(history.encode_to_vec())).map_err(BuildError::input)?;
+    if let Some(newest) = histories.pop() {
+        rebirth.push(&open(newest)).map_err(BuildError::input)?;
     }
+    let mut payloads = vec![(TAG_MEMBERSHIP, membership_of(&voters, &voters))];
+    for older in histories {
+        let mut proposal = begin_proposal();
+        proposal.push(&open(older)).map_err(BuildError::input)?;
+        payloads.push((TAG_PROPOSAL, proposal.finish()));
+    }
+    payloads.push((TAG_PROPOSAL, rebirth.finish()));
     let term = term.saturating_add(TERMS_APART);
-    let record = |index, tag, payload| LogRecord { index, term, leader: 0, tag, payload };
-    Ok([
-        record(last + 1, TAG_MEMBERSHIP, membership_of(&voters, &voters)),
-        record(last + 2, TAG_PROPOSAL, proposal.finish()),
-    ])
+    let record = |(index, (tag, payload))| LogRecord { index, term, leader: 0, tag, payload };
+    Ok((last + 1..).zip(payloads).map(record).collect())
 }
 
 /// Where group 0 ends, if that is still its rebirth: then no leader of the new cluster has reached this node. `floor` is the group's.

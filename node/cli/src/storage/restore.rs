@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `target`, `successor`, `choose` | what people ask for: how far, into which cluster, from which point |
 //! | `sources`, `rescue` | combine stores, rebuild a point, and stop before a gap |
-//! | `planner`, `survey` | replay the point, and find the cut |
+//! | `planner`, `survey`, `dropped` | replay the point, and find the cut and what lies behind it |
 //! | `plan`, `describe` | the plan as a file, and in words |
 //! | `build`, `inherit`, `place` | build a node's directory aside from checkpoints and records, and rename it |
 //! | `encryption` | refuses a plain directory for a cluster that was encrypted |
@@ -20,6 +20,7 @@ mod chains;
 mod choose;
 mod describe;
 mod drill;
+mod dropped;
 mod encryption;
 mod fork;
 mod inherit;

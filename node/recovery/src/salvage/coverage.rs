@@ -94,7 +94,8 @@ pub(super) fn judge(
     if Mutant::EndsIgnored.is_planted() {
         reached.clone_from(&facts.ends);
     }
-    let is_missed = |end: &&OldEnd| !reached.contains(end) && facts.is_needed(end);
+    // An end without records only names an epoch, and an unread epoch has its own gap.
+    let is_missed = |end: &&OldEnd| !end.groups.is_empty() && !reached.contains(end) && facts.is_needed(end);
     gaps.extend(facts.ends.iter().filter(is_missed).map(describe_missed));
     if gaps.is_empty() && facts.read.iter().all(|end| end.node_id == 0) {
         gaps.insert(

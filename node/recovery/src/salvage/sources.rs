@@ -217,11 +217,17 @@ pub(super) fn lost_records<'r>(
     recorded.filter(|lost| lost.id == history.stored.id)
 }
 
-/// What people have decided to leave out of a history.
+/// What people have decided to leave out of a history. A restore's history includes those that its cluster had abandoned behind the cut.
 pub(super) fn left_out(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<v1::salvage_report::Left> {
+    let own = &history.stored;
+    let is_included = |lost: &&v1::AbandonedHistory| {
+        own.restore.is_some() && lost.cluster_id == own.cluster_id && lost.epoch >= own.epoch
+    };
+    let recorded = replayed.iter().flat_map(|branch| &branch.groups).flat_map(History::abandoned);
     let mut decisions = Vec::new();
-    for left in std::iter::once(&history.stored)
+    for left in std::iter::once(own)
         .chain(lost_records(history, replayed))
+        .chain(recorded.filter(is_included))
         .flat_map(|history| &history.salvage)
         .flat_map(|report| &report.left)
     {

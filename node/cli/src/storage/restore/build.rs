@@ -4,14 +4,15 @@
 
 use std::path::Path;
 
-use tercet_backup::{BackupError, ClusterId, Point, PointName, Repository};
+use tercet_backup::{BackupError, ClusterId, EpochName, Point, PointName, Repository};
+use tercet_ledger::epoch::Epoch;
 use tercet_proto::topology::Topology;
-use tercet_replica::rebirth::{Birth, BuildError, Builder};
+use tercet_replica::rebirth::{Birth, BuildError, Builder, Dropped};
 use tercet_storage::cipher::WrappingKeys;
 
 use super::choose::MEND;
 use super::inherit::{self, OldUnits};
-use super::plan::Plan;
+use super::plan::{DroppedCluster, Plan};
 use super::survey::group_cut;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::hex;
@@ -30,6 +31,15 @@ impl From<BuildError> for Failure {
 /// Reads a field of the plan.
 pub(super) fn field<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, Failure> {
     text.parse().map_err(|error| Failure::input(format!("the plan has {text:?}: {error}")))
+}
+
+fn dropped(cluster: &DroppedCluster) -> Result<Dropped, Failure> {
+    let epoch = |name: &String| field(name).map(|EpochName { number, id }| Epoch { number, id });
+    Ok(Dropped {
+        cluster_id: field::<ClusterId>(&cluster.cluster_id)?.0,
+        epochs: cluster.epochs.iter().map(epoch).collect::<Result<_, _>>()?,
+        has_target: cluster.has_target,
+    })
 }
 
 /// The point to read: the plan's, or if that is gone, the newest of its epoch. That holds the same records, and more.
@@ -71,6 +81,7 @@ pub(super) fn build(
     // Damage sets `until`, too, but drops nothing on purpose.
     let is_cut_by_damage = plan.notes.iter().any(|note| note == super::CUT_BY_DAMAGE);
     builder.set_has_target(plan.through.is_some() || plan.until.is_some() && !is_cut_by_damage);
+    builder.set_dropped(plan.dropped.iter().map(dropped).collect::<Result<_, _>>()?);
     let mut ranges = Vec::new();
     for cut in &plan.groups {
         let start = plan.checkpoints.iter().find(|start| start.group == cut.group);

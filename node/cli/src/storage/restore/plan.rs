@@ -17,6 +17,8 @@ use crate::common::exit::Failure;
 use crate::common::output::{hex, notify};
 
 pub(super) const FORMAT: u32 = 1;
+/// The format of a plan that has `dropped`. Releases before 0.6.0 would build other records from it, and refuse this number.
+pub(super) const FORMAT_WITH_DROPPED: u32 = 2;
 const CHECKSUM: &str = "plan_sha256";
 
 /// A plan. Ids, hashes and tallies are hexadecimal, and times are RFC 3339 in UTC.
@@ -36,6 +38,9 @@ pub(super) struct Plan {
     /// For the groups that begin with a checkpoint. A plan without any is what earlier versions write and read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) checkpoints: Vec<Start>,
+    /// The clusters from the cut on, the oldest first. Empty: no restore or takeover lies behind the cut.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) dropped: Vec<DroppedCluster>,
     /// Sorted by name.
     pub(super) journals: Vec<JournalCut>,
     pub(super) notes: Vec<String>,
@@ -109,6 +114,17 @@ pub(super) struct Start {
     pub(super) old_objects_read: bool,
     /// The first and last index of each stretch of records before it that is lost.
     pub(super) lost_records: Vec<[u64; 2]>,
+}
+
+/// A cluster of which the backup has something behind the cut.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DroppedCluster {
+    pub(super) cluster_id: String,
+    /// The epochs that takeovers have begun in it behind the cut, as NUMBER-ID.
+    pub(super) epochs: Vec<String>,
+    /// Whether an earlier restore may have dropped some of its entries on purpose.
+    pub(super) has_target: bool,
 }
 
 /// What is kept and lost of a journal.
@@ -204,8 +220,10 @@ impl Plan {
         let mut fields: serde_json::Map<String, Value> =
             serde_json::from_slice(bytes).map_err(|_| foreign())?;
         let (stated, format) = (fields.remove(CHECKSUM), fields.get("format").ok_or_else(foreign)?);
-        if *format != FORMAT {
-            return Err(format!("it has format {format}, and this version reads format {FORMAT}"));
+        if *format != FORMAT && *format != FORMAT_WITH_DROPPED {
+            return Err(format!(
+                "it has format {format}, and this version reads formats {FORMAT} and {FORMAT_WITH_DROPPED}"
+            ));
         }
         let stated = stated.ok_or_else(foreign)?;
         let plan = serde_json::from_value::<Self>(fields.into()).ok();
@@ -280,7 +298,7 @@ mod tests {
             |from, to| Plan::from_json(value.to_string().replace(from, to).as_bytes()).expect_err("refused");
         assert!(refusal(":17", ":16").contains("changed"));
         assert!(refusal("\"notes\"", "\"nodes\"").contains("changed"));
-        assert!(refusal("\"format\":1", "\"format\":2").contains("format 2"));
+        assert!(refusal("\"format\":1", "\"format\":3").contains("format 3"));
         assert!(refusal("{", "").contains("no plan"));
     }
 }

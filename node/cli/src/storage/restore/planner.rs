@@ -10,9 +10,11 @@ use tercet_backup::{CheckpointName, ClusterId, Point, Repository, name_records, 
 use tercet_clearing::Notice;
 use tercet_ledger::epoch::Record;
 use tercet_ledger::ledger::{AccessText, Ledger};
+use tercet_proto::v1::AbandonedHistory;
 
 use super::describe::UNREADABLE;
-use super::plan::{FORMAT, Origin, Plan, Start};
+use super::dropped::{self, Era};
+use super::plan::{FORMAT, FORMAT_WITH_DROPPED, Origin, Plan, Start};
 use super::successor::Successor;
 use super::survey::{Cut, Survey};
 use super::target::{Target, Through};
@@ -40,6 +42,7 @@ struct Surveyed {
     /// At the end of the point.
     access: AccessText,
     takeovers: Vec<Record>,
+    abandoned: Vec<AbandonedHistory>,
     begun: Option<Begun>,
 }
 
@@ -79,11 +82,11 @@ impl<'a> Planner<'a> {
         };
         let mut plan = self.empty_plan(until_us);
         for (group, _) in point.numbered() {
-            let Surveyed { survey, access, takeovers, begun } = match home.take_if(|(home, _)| *home == group)
-            {
-                Some((_, found)) => found,
-                None => self.survey(group, &until_us.map_or(Target::End, Target::Until))?,
-            };
+            let Surveyed { survey, access, takeovers, abandoned, begun } =
+                match home.take_if(|(home, _)| *home == group) {
+                    Some((_, found)) => found,
+                    None => self.survey(group, &until_us.map_or(Target::End, Target::Until))?,
+                };
             let uncut = || Failure::failed(format!("group {group} has no cut"));
             let Cut { group: last, named, access: at_cut, .. } = survey.cut.ok_or_else(uncut)?;
             if group == 0 {
@@ -92,6 +95,7 @@ impl<'a> Planner<'a> {
                 plan.access = access;
                 plan.notes = self.notes(until_us, &takeovers)?;
                 plan.notes.push(note.into());
+                self.note_dropped(&mut plan, survey.eras, &abandoned)?;
             }
             if let Some(damage) = survey.damage {
                 notify(Notice::PlanDetail, &format!("{damage}; it lies beyond the cut"));
@@ -153,7 +157,8 @@ impl<'a> Planner<'a> {
                 survey.look_back(ledger, (self.repository, self.point))?;
             }
             let takeovers = ledger.epochs().map(|opened| opened.record.clone()).collect();
-            Ok(Surveyed { survey, access: ledger.access().clone(), takeovers, begun: None })
+            let abandoned = ledger.abandoned().cloned().collect();
+            Ok(Surveyed { survey, access: ledger.access().clone(), takeovers, abandoned, begun: None })
         })?;
         Ok(Surveyed { begun, ..surveyed })
     }
@@ -177,6 +182,23 @@ impl<'a> Planner<'a> {
             Err(failure) if failure.exit == Exit::Verification => Ok(0),
             found => Ok(found?.0),
         }
+    }
+
+    /// Notes what lies behind the cut: the `eras` of the point's log, and the epochs of the backup that this log does not reach.
+    fn note_dropped(
+        &self,
+        plan: &mut Plan,
+        mut eras: Vec<Era>,
+        abandoned: &[AbandonedHistory],
+    ) -> Result<(), Failure> {
+        let cluster = self.repository.cluster();
+        eras.extend(self.repository.known_epochs()?.into_iter().map(|epoch| (cluster, epoch)));
+        plan.dropped = dropped::behind_cut(&eras, abandoned);
+        if let Some(note) = dropped::note(&plan.dropped) {
+            plan.format = FORMAT_WITH_DROPPED;
+            plan.notes.push(note);
+        }
+        Ok(())
     }
 
     /// Notes the checkpoint that a group has begun with.

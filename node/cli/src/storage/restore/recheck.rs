@@ -24,7 +24,7 @@ use crate::common::output::printable;
 use crate::common::scratch::ScratchDir;
 use crate::storage::archive::{Directory, check_files, unlogged};
 
-/// Number of records that a restore appends to each group: the new voters, and the rebirth.
+/// Number of records that a restore appends to each group at least: the new voters, and the rebirth.
 const APPENDED_RECORDS: u64 = 2;
 
 type Defect = Box<dyn Error>;

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tercet_backup::{Point, Repository};
+use tercet_backup::{ClusterId, EpochName, Point, Repository};
+use tercet_ledger::epoch::{Epoch, Record};
 use tercet_ledger::ledger::{
     AccessText, Command, CommandView, EntryOutcome, Journal, Ledger, LedgerError, Outcome, ProposalView,
     entries_of,
@@ -14,6 +15,7 @@ use tercet_ledger::ledger::{
 use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::LogRecord;
 
+use super::dropped::Era;
 use super::plan::{Entry, GroupCut, JournalCut, Named, Seqs, Session, Stage};
 use super::target::Target;
 use crate::common::exit::{Exit, Failure};
@@ -44,6 +46,8 @@ pub(super) struct Survey {
     pub(super) damage: Option<String>,
     /// The names that the cluster has had. A checkpoint hides those between the first and its own.
     pub(super) names: BTreeSet<String>,
+    /// Group 0: the clusters and epochs that the log passes through, from the cut on.
+    pub(super) eras: Vec<Era>,
     /// For each journal, the newest proposal with entries, unless `journals` has its last entry.
     waiting: BTreeMap<Arc<str>, Bytes>,
     waiting_bytes: usize,
@@ -141,6 +145,7 @@ impl Survey {
             self.names.insert(cluster.topology.name.clone());
         }
         if self.cut.is_some() {
+            self.note_era(ledger);
             for (name, (first_seq, _)) in added(outcomes) {
                 let first_lost = &mut self.journal(name, ledger.group()).first_lost_entry;
                 if first_lost.is_none() {
@@ -171,6 +176,18 @@ impl Survey {
         Ok(())
     }
 
+    fn note_era(&mut self, ledger: &Ledger) {
+        let epochs = ledger.epochs().map(|opened| &opened.record);
+        let is_noted = |cluster| {
+            self.eras.last().is_some_and(|last| (last.0, last.1.number) == (cluster, ledger.epoch()))
+        };
+        if let Some(cluster) = ledger.cluster_id().map(ClusterId).filter(|cluster| !is_noted(*cluster)) {
+            let Epoch { number, id } =
+                epochs.max_by_key(|record| record.number()).map_or(Epoch::FIRST, Record::epoch);
+            self.eras.push((cluster, EpochName { number, id }));
+        }
+    }
+
     fn note_last_entries(&mut self, ledger: &Ledger) -> Result<(), LedgerError> {
         self.waiting_bytes = 0;
         for (name, payload) in std::mem::take(&mut self.waiting) {
@@ -182,6 +199,7 @@ impl Survey {
 
     fn cut_here(&mut self, ledger: &Ledger, named: Option<Named>) -> Result<(), LedgerError> {
         self.note_last_entries(ledger)?;
+        self.note_era(ledger);
         for journal in ledger.journals(None) {
             let (cut, head) = (self.journal(journal.name(), ledger.group()), journal.head());
             (cut.last_seq, cut.chain_hash) = (Some(head.seq), Some(hex(&head.chain_hash)));
