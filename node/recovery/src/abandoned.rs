@@ -29,6 +29,9 @@ pub const BACKUP: &str = "the backup";
 /// Follows the name of a source whose log could not be read.
 pub const UNREADABLE: &str = " (unreadable)";
 
+/// Follows the name of a survivor among the unconfirmed sources of a report.
+pub const SURVIVOR: &str = " (restarted survivor)";
+
 /// The name of a directory or a backup among the sources of a salvage.
 pub fn source_name(end: &v1::OldEnd) -> String {
     if end.node_id == 0 { BACKUP.to_owned() } else { old_ends::source_name(&end.node, end.epoch) }

@@ -36,7 +36,7 @@ pub(super) fn source(all: &[Abandoned], image: &Image) -> Option<Source> {
     let owner = owner_of(all, &hex(&CLUSTER), image.epoch.epoch)?;
     let log = image.old_log()?;
     // The file NODE is not simulated, so a copy that is cut at a batch's end looks whole.
-    let directory = Directory { state: image.epoch.clone(), is_set_aside: true, is_whole: log.is_intact() };
+    let directory = Directory { state: image.epoch.clone(), is_whole: log.is_intact() };
     Some(Source {
         owner,
         end: of_old_log(&log, CLUSTER, image.epoch.epoch),

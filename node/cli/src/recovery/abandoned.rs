@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use tercet_proto::v1;
-use tercet_recovery::abandoned::Abandoned;
+use tercet_recovery::abandoned::{Abandoned, SURVIVOR};
 
 /// The data directories in a folder and its subfolders. Empty if the folder is one itself.
 pub(super) fn data_dirs_in(folder: &Path) -> Vec<PathBuf> {
@@ -29,6 +29,27 @@ pub(super) fn parse_reason(text: &str) -> Result<String, &'static str> {
         .ok_or("give a reason of 1 to 1,000 bytes")
 }
 
+/// The names of the copies and of the survivors that count only with `--final`.
+fn unconfirmed(report: &v1::SalvageReport) -> (Option<String>, Option<String>) {
+    let names = || report.unconfirmed.iter().map(String::as_str);
+    let listed = |names: Vec<&str>| (!names.is_empty()).then(|| names.join(", "));
+    (
+        listed(names().filter(|name| !name.ends_with(SURVIVOR)).collect()),
+        listed(names().filter_map(|name| name.strip_suffix(SURVIVOR)).collect()),
+    )
+}
+
+/// Asks for all that `--final` would state.
+pub(super) fn ask_to_confirm(report: &v1::SalvageReport) -> String {
+    let (copies, survivors) = unconfirmed(report);
+    let copies = copies.map(|names| {
+        format!("the nodes of {names} have not run since these copies were made, and never will")
+    });
+    let survivors =
+        survivors.map(|names| format!("{names} did not take over from an older copy of the data directory"));
+    format!("Confirm that {}.", Vec::from_iter(copies.into_iter().chain(survivors)).join(", and that "))
+}
+
 /// What a salvage has left open, one sentence each.
 pub(super) fn findings(report: &v1::SalvageReport) -> impl Iterator<Item = String> {
     let undecided = report.first_pending.iter().map(|pending| {
@@ -39,12 +60,13 @@ pub(super) fn findings(report: &v1::SalvageReport) -> impl Iterator<Item = Strin
         };
         format!("DECIDE: {}: {} ({way})", pending.entry, pending.why)
     });
-    let unconfirmed = (!report.unconfirmed.is_empty()).then(|| {
-        format!(
-            "NOT FINAL: the nodes of {} may have run since these copies were made (see --final)",
-            report.unconfirmed.join(", ")
-        )
-    });
+    let (copies, survivors) = unconfirmed(report);
+    let copies =
+        copies.map(|names| format!("the nodes of {names} may have run since these copies were made"));
+    let survivors = survivors
+        .map(|names| format!("{names} may have taken over from an older copy of the data directory"));
+    let unconfirmed =
+        copies.into_iter().chain(survivors).map(|doubt| format!("NOT FINAL: {doubt} (see --final)"));
     let incomplete = report
         .evidence
         .iter()

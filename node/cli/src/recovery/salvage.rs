@@ -89,7 +89,7 @@ pub(crate) struct SalvageArgs {
     /// After a restore with --until or --through: also takes the entries behind that target. Name the wrong ones with --leave
     #[arg(long)]
     after_target: bool,
-    /// States that no node has run since its directory was copied, and that none will. The verdict then names you. It never overrides a recorded end
+    /// States that no node has run since its directory was copied, that none will, and that no survivor took over from an older copy. The verdict then names you. It never overrides a recorded end
     #[arg(long = "final", requires = "book")]
     is_final: bool,
     /// Where the old ledgers' keys are kept while it runs: about 100 bytes an entry, or 300 for lone appends [default: the system's temporary files]

@@ -5,7 +5,8 @@
 //! contradict it. Then an end counts only at the very last record, or if its directory has reported again.
 //!
 //! Invariants: a source counts only if it reaches a final end of its own node; every known end has to be reached, whatever anybody states;
-//! a doubted end never shows that an entry was not acknowledged; every epoch that any source names has to be read.
+//! a doubted end never shows that an entry was not acknowledged; every epoch that any source names has to be read; a statement
+//! names only who has made it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ use tercet_storage::mutants::Mutant;
 
 use super::order::Order;
 use super::sources::{Branch, Directory, Replayed, lost_records, records, takeovers};
-use crate::abandoned::{Abandoned, owner_of, source_name};
+use crate::abandoned::{Abandoned, SURVIVOR, owner_of, source_name};
 
 /// What the sources of one history cover.
 pub(super) struct Coverage {
@@ -115,6 +116,10 @@ fn holes(branch: &Replayed<'_>) -> Vec<String> {
     lost.chain(lacks_group.then(|| "no source holds the logs of all groups".to_owned())).collect()
 }
 
+fn assumed(verdicts: &[Verdict]) -> BTreeSet<&str> {
+    verdicts.iter().flat_map(|verdict| &verdict.assumed).map(String::as_str).collect()
+}
+
 fn describe_missed(end: &OldEnd) -> String {
     format!("epoch {}: no source can be read up to the known end of the log of {}", end.epoch, end.node)
 }
@@ -141,7 +146,9 @@ impl<'a> Facts<'a> {
             .cloned()
             .collect();
         for end in lost_records(history, replayed).flat_map(|lost| &lost.ends) {
-            merge(&mut ends, end);
+            // The cluster would record a lost statement under this run's name.
+            let seen = OldEnd { basis: Basis::Seen.into(), stated_by: String::new(), ..end.clone() };
+            merge(&mut ends, if end.basis() == Basis::Stated { &seen } else { end });
         }
         for end in branches.iter().flat_map(|branch| &branch.ends) {
             merge(&mut ends, end);
@@ -207,25 +214,30 @@ impl<'a> Facts<'a> {
         !directory.is_whole || self.ends.iter().any(lacks)
     }
 
-    /// The end of a directory as somebody's statement. Whoever hands in a fenced directory states that it is a complete copy.
+    /// The end of a directory as the statement of whoever has called it final.
     fn as_stated(&self, end: &OldEnd, directory: &Directory) -> Option<OldEnd> {
         let stored = &self.history.stored;
-        let is_fenced = directory.state.standing == Standing::Fenced;
-        if Mutant::EndsIgnored.is_planted() && is_fenced {
+        if Mutant::EndsIgnored.is_planted() && directory.state.standing == Standing::Fenced {
             return Some(OldEnd { basis: Basis::Fenced.into(), ..end.clone() });
         }
-        let has_final_name = directory.is_set_aside
-            && !stored.needs_ends
-            && self.takeovers.iter().any(|record| record.follows == end.in_epoch());
+        // A report without evidence is its sender's statement about the sources that it names.
         let has_closed_it = stored.state() == HistoryState::Salvaged
             && self.history.report().evidence.is_none()
             && self.history.has_read_by_name(&source_name(end));
         // A list records nothing, and shows what follows if its directories are final.
-        let is_stated =
-            self.order.is_final || !self.order.book || is_fenced || has_final_name || has_closed_it;
-        let stated =
-            OldEnd { basis: Basis::Stated.into(), stated_by: self.order.operator.clone(), ..end.clone() };
-        (is_stated && !self.is_incomplete(end, directory)).then_some(stated)
+        let by = (self.order.is_final || !self.order.book).then_some(&self.order.operator);
+        let stated_by = by.or(has_closed_it.then_some(&stored.by))?.clone();
+        let stated = OldEnd { basis: Basis::Stated.into(), stated_by, ..end.clone() };
+        (!self.is_incomplete(end, directory)).then_some(stated)
+    }
+
+    /// The statement that a restarted survivor took over from its newest directory. None: nobody has made it.
+    fn survivor_statement(&self, node: &str) -> Option<Statement> {
+        // Stored reports are recognised by this text.
+        let what = format!("{node} did not take over from an older copy of its directory");
+        let mut earlier = self.history.report().evidence.iter().flat_map(|evidence| &evidence.statements);
+        let earlier = earlier.find(|statement| statement.what == what).cloned();
+        earlier.or_else(|| self.order.is_final.then(|| Statement { what, by: self.order.operator.clone() }))
     }
 
     fn was_read(&self, end: &OldEnd) -> bool {
@@ -311,7 +323,11 @@ impl<'a> Facts<'a> {
             .groups
             .iter()
             .zip(witnesses)
-            .map(|(group, (mut proven, stated))| {
+            .map(|(group, (mut proven, mut stated))| {
+                // A reported end that proves nothing counts only by this run's statement.
+                stated.ends.retain(|end| {
+                    self.order.is_final || end.basis() == Basis::Stated || proven.ends.contains(end)
+                });
                 // A restarted survivor could explain the contradiction, but so could the fenced nodes.
                 if stated.is_doubted {
                     proven.held.clear();
@@ -413,15 +429,10 @@ impl<'a> Facts<'a> {
             ),
             by: by.to_owned(),
         });
-        let assumed: BTreeSet<&String> = verdicts.iter().flat_map(|verdict| &verdict.assumed).collect();
-        let survivors = assumed.into_iter().map(|node| Statement {
-            what: format!("{node} did not take over from an older copy of its directory"),
-            by: self.order.operator.clone(),
-        });
-        finals.chain(survivors).collect()
+        finals.chain(assumed(verdicts).into_iter().filter_map(|node| self.survivor_statement(node))).collect()
     }
 
-    fn into_report(self, gaps: BTreeSet<String>, verdicts: &[Verdict]) -> v1::SalvageReport {
+    fn into_report(self, mut gaps: BTreeSet<String>, verdicts: &[Verdict]) -> v1::SalvageReport {
         let names = |is_meant: &dyn Fn(&OldEnd, &Directory) -> bool| -> Vec<String> {
             self.directories()
                 .filter(|(end, directory)| is_meant(end, directory))
@@ -432,9 +443,24 @@ impl<'a> Facts<'a> {
             verdicts.iter().all(|verdict| verdict.uncounted.iter().all(|other| !other.is_same(end)))
         };
         let sources = names(&|_, _| true);
-        let unconfirmed = names(&|end, directory| {
-            !self.order.is_final && !self.is_incomplete(end, directory) && !counts(end)
+        let mut unvouched = assumed(verdicts);
+        unvouched.retain(|node| self.survivor_statement(node).is_none());
+        // One flag makes all statements, so whoever is asked about a survivor is asked about the copies, too.
+        let lacks_only_survivors = gaps.is_empty() && !unvouched.is_empty();
+        let is_final =
+            |end: &OldEnd| self.ends.iter().any(|known| known.is_same(end) && known.basis() != Basis::Seen);
+        let mut unconfirmed = names(&|end, directory| {
+            let is_asked = !counts(end) || lacks_only_survivors && !is_final(end);
+            !self.order.is_final && !self.is_incomplete(end, directory) && is_asked
         });
+        if lacks_only_survivors || !unconfirmed.is_empty() {
+            for node in unvouched {
+                gaps.insert(format!(
+                    "{node} was restarted before its takeover, and may have acknowledged more than it kept"
+                ));
+                unconfirmed.push(format!("{node}{SURVIVOR}"));
+            }
+        }
         let incomplete = names(&|end, directory| !gaps.is_empty() && self.is_incomplete(end, directory));
         let evidence =
             Evidence { statements: self.statements(verdicts), incomplete, ends: self.ends, read: self.read };
@@ -497,7 +523,7 @@ mod tests {
             };
             for standing in [Standing::Member, Standing::Fenced] {
                 let state = epoch::State { standing, ..epoch::State::FIRST };
-                let directory = Directory { state, is_set_aside: false, is_whole };
+                let directory = Directory { state, is_whole };
                 let case = format!("{standing:?}, whole: {is_whole}, known: {known:?}");
                 assert_eq!(facts.is_incomplete(&own, &directory), expected, "{case}");
                 assert_eq!(facts.as_stated(&own, &directory).is_none(), expected, "{case}");

@@ -55,8 +55,6 @@ pub enum Origin {
 /// What an old data directory says beside its log.
 pub struct Directory {
     pub state: State,
-    /// Whether it has the name that `tercet rejoin` gives it.
-    pub is_set_aside: bool,
     /// Whether nothing in the directory shows that its log is damaged or cut short.
     pub is_whole: bool,
 }

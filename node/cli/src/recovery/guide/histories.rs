@@ -20,7 +20,7 @@ use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
 use crate::common::output::{counted, utc};
 use crate::common::views::NodeView;
-use crate::recovery::abandoned::{UNCERTIFIED, author, data_dirs_in, findings, statements};
+use crate::recovery::abandoned::{UNCERTIFIED, ask_to_confirm, author, data_dirs_in, findings, statements};
 use crate::recovery::ends;
 use crate::recovery::salvage::Given;
 
@@ -131,13 +131,9 @@ pub(super) async fn salvage(
             ("decide", decisions(pending, &|more| salvage(&format!("{scope}{more}")), shell))
         }
         Next::Confirm(history) => {
-            let why = format!(
-                "Confirm that the nodes of {} have not run since these copies were made, and never will.",
-                history.report().unconfirmed.join(", ")
-            );
+            let why = ask_to_confirm(history.report());
             let confirm = Step::run(why, salvage(&format!(" --history {} --final", history.stored.id)));
-            let why =
-                "If they have run since, copy them again. If nothing newer is left, write the rest off.";
+            let why = "If you cannot, copy the old directories again, and all of them. If nothing more is left, write the rest off.";
             ("decide", vec![confirm.decision().or(write_off(history, why, shell))])
         }
         Next::Gather(history) => {

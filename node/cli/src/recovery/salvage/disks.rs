@@ -46,14 +46,12 @@ impl Disk {
     /// The directory as salvage sees it.
     pub(super) fn source(&self, log: OldLog, cluster_id: [u8; 16]) -> Source {
         let state = self.node.epoch.clone();
-        let suffix = format!(".epoch-{}", state.epoch.number);
-        let is_set_aside = self.path.file_name().is_some_and(|name| name.to_string_lossy().contains(&suffix));
         let is_whole = is_whole(&self.path, &self.node, &log);
         Source {
             owner: self.owner,
             end: of_old_log(&log, cluster_id, state.epoch),
             log,
-            origin: Origin::Directory(Directory { state, is_set_aside, is_whole }),
+            origin: Origin::Directory(Directory { state, is_whole }),
         }
     }
 
