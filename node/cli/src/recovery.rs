@@ -6,6 +6,7 @@ pub(crate) mod drill;
 mod ends;
 pub(crate) mod epoch;
 pub(crate) mod failback;
+mod folders;
 pub(crate) mod guide;
 pub(crate) mod premises;
 pub(crate) mod rejoin;

@@ -44,7 +44,9 @@ pub use self::error::IdentityError;
 use self::fencing::Fencing;
 use self::file::NodeFile;
 pub use self::offline::check_node_file;
-pub use self::offline::{Resting, epoch_of, finish_set_aside, restore_epoch, set_aside};
+pub use self::offline::{
+    Resting, cluster_and_epoch_of, epoch_of, finish_set_aside, restore_epoch, set_aside,
+};
 use self::older_peers::OlderPeers;
 use self::parts::{FoundLog, GoesOn, Noted, Traces, judge_log, judge_without_node};
 use self::processes::{Process, Processes};

@@ -1,26 +1,7 @@
-//! What `salvage` and `recovery` share: finding old directories, and the wording of a report.
-
-use std::path::{Path, PathBuf};
+//! What `salvage` and `recovery` share: the wording of a report.
 
 use tercet_proto::v1;
 use tercet_recovery::abandoned::{Abandoned, SURVIVOR};
-
-/// The data directories in a folder and its subfolders. Empty if the folder is one itself.
-pub(super) fn data_dirs_in(folder: &Path) -> Vec<PathBuf> {
-    fn below(folder: &Path, depth: u8) -> Vec<PathBuf> {
-        let entries = folder.read_dir().into_iter().flatten().flatten();
-        // Copies that are still being made have such names.
-        let shown = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
-        let dirs = shown.map(|entry| entry.path()).filter(|path| depth > 0 && path.is_dir());
-        dirs.flat_map(|dir| if is_data_dir(&dir) { vec![dir] } else { below(&dir, depth - 1) }).collect()
-    }
-    fn is_data_dir(dir: &Path) -> bool {
-        dir.join("NODE").exists() || dir.join("log").is_dir()
-    }
-    let mut dirs = if is_data_dir(folder) { Vec::new() } else { below(folder, 3) };
-    dirs.sort();
-    dirs
-}
 
 /// The value of `--reason`, within the nodes' limit.
 pub(super) fn parse_reason(text: &str) -> Result<String, &'static str> {

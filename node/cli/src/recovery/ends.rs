@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 
 use tercet_backup::{BackupError, ClusterId, EpochName, Point, Repository, Settings, Store};
 use tercet_ledger::epoch::{Epoch, Standing};
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, owner_of};
-use tercet_replica::identity::{Resting, key};
+use tercet_replica::identity::{self, Resting, key};
 use tercet_replica::replica::copy::READY;
 use tercet_replica::succession::ends;
 use tercet_replica::succession::salvage::OldLog;
@@ -18,7 +19,8 @@ use tercet_storage::disk::open_read_only;
 use tercet_storage::folder::DirFolder;
 use tercet_storage::{ClosedLog, LogError, LogPoint};
 
-use super::abandoned::data_dirs_in;
+use super::folders::{Found, Unread, search};
+use crate::common::connect::present_epoch;
 use crate::common::exit::Failure;
 use crate::common::output::hex;
 use crate::common::store_args::blocking;
@@ -61,7 +63,7 @@ pub(super) fn directories_in(
     wanted: &dyn Fn(usize) -> bool,
 ) -> Vec<(PathBuf, AtHand)> {
     let look = |dir: PathBuf| {
-        // Salvage names the directories that do not say whose they are.
+        // `unread_in` names the directories that are left out here.
         let Ok(node) = Resting::find(&dir) else { return None };
         let epoch = node.epoch.epoch;
         let owner = owner_of(all, &node.cluster_id, epoch).filter(|owner| wanted(*owner))?;
@@ -77,8 +79,38 @@ pub(super) fn directories_in(
         };
         Some((dir, AtHand { owner, end }))
     };
-    let itself = folder.join("NODE").exists().then(|| folder.to_path_buf());
-    data_dirs_in(folder).into_iter().chain(itself).filter_map(look).collect()
+    search(folder).dirs.into_iter().filter_map(look).collect()
+}
+
+/// What these folders hold that no salvage can read, although it may have entries that the cluster lacks. A lacking key is not among the
+/// reasons. No directory may be open meanwhile.
+pub(super) async fn unread_in(
+    folders: &[PathBuf],
+    keys: &WrappingKeys,
+    all: &[Abandoned],
+    client: &Client,
+) -> Result<Vec<Unread>, Failure> {
+    let mut all_unread = Vec::new();
+    for Found { dirs, unread } in folders.iter().map(|folder| search(folder)) {
+        all_unread.extend(unread);
+        for dir in dirs {
+            let why = match identity::cluster_and_epoch_of(&dir) {
+                Err(error) => Some(error.to_string()),
+                Ok((cluster, epoch)) if owner_of(all, &cluster, epoch).is_some() => {
+                    let node = Resting::find(&dir).map_err(|error| error.to_string());
+                    node.and_then(|node| read_log(&dir, &node, keys)).err()
+                }
+                Ok((cluster, Epoch { number, .. })) => {
+                    let why = format!(
+                        "it is of cluster {cluster:?}, epoch {number}, which this cluster has not abandoned"
+                    );
+                    (present_epoch(client).await? != (cluster, number)).then_some(why)
+                }
+            };
+            all_unread.extend(why.map(|why| Unread::new(&dir, why)));
+        }
+    }
+    Ok(all_unread)
 }
 
 /// What the backup holds of one abandoned epoch.

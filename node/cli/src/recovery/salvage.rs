@@ -35,8 +35,10 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
 use crate::common::output::{counted, notice, printable};
-use crate::recovery::abandoned::{data_dirs_in, login_name, parse_reason};
+use crate::recovery::abandoned::{login_name, parse_reason};
 use crate::recovery::certificate::record_in;
+use crate::recovery::ends::unread_in;
+use crate::recovery::folders::{Unread, data_dirs_in, search};
 
 /// Arguments of `tercet salvage`.
 #[derive(Debug, Args)]
@@ -125,13 +127,24 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     let mut salvage = Salvage::new(&client, &order, &all)?;
     let given =
         Given { folders: &args.dirs, from: &args.from, keys: &keys, scratch: args.scratch.as_deref() };
-    let (backed_up, uncompared) = given.offer(&all, &mut salvage).await?;
+    let (backed_up, mut uncompared) = given.offer(&all, &mut salvage).await?;
+    let mut unread = unread_in(&args.dirs, &keys, &all, &client).await?;
+    if args.book {
+        let empty = args.dirs.iter().filter(|dir| search(dir).dirs.is_empty());
+        unread.extend(empty.map(|dir| Unread::new(dir, "it holds no data directory")));
+        uncompared.extend(unread.iter().map(ToString::to_string));
+    } else {
+        unread.iter().for_each(|one| notice(&printable(&format!("NOT READ: {one}"))));
+    }
     uncompared.iter().for_each(|why| notice(&printable(&format!("NOT READ: {why}"))));
     let all_compared = || match uncompared.len() as u64 {
         0 => Ok(()),
         count => Err(Failure::new(
             Exit::InPart,
-            format!("{} not compared with the closed histories", counted(count, "source is", "sources are")),
+            format!(
+                "{} not read, and may hold entries that the cluster lacks",
+                counted(count, "source is", "sources are")
+            ),
         )),
     };
     let opened = given.load(backed_up, &backups, &all, &mut salvage).await?;

@@ -35,6 +35,14 @@ pub fn epoch_of(dir: &Path) -> Result<epoch::State, IdentityError> {
     found.ok_or_else(|| damaged("its file EPOCH is missing".into()))
 }
 
+/// The cluster and the epoch of a data directory, which may be in use. The cluster's id is in hex, and empty if the node has never known it.
+///
+/// # Errors
+/// As [`epoch_of`].
+pub fn cluster_and_epoch_of(dir: &Path) -> Result<(String, epoch::Epoch), IdentityError> {
+    Ok((read_apart(dir)?.cluster_id.unwrap_or_default(), epoch_of(dir)?.epoch))
+}
+
 /// Checks that NODE names a node of this topology, and describes the log that was found beside it.
 ///
 /// # Errors

@@ -12,6 +12,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, source_name};
 use tercet_recovery::guide::histories::{Next, is_challenged, next};
+use tercet_storage::cipher::WrappingKeys;
 
 use super::service::data_dir;
 use super::step::{Shell, Stage, Step, word};
@@ -20,11 +21,15 @@ use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
 use crate::common::output::{counted, utc};
 use crate::common::views::NodeView;
-use crate::recovery::abandoned::{UNCERTIFIED, ask_to_confirm, author, data_dirs_in, findings, statements};
+use crate::recovery::abandoned::{UNCERTIFIED, ask_to_confirm, author, findings, statements};
 use crate::recovery::ends;
+use crate::recovery::folders::{Unread, data_dirs_in};
 use crate::recovery::salvage::Given;
 
 const BOOK: &str = "As a clearing-operator, book the lost entries that need no decision.";
+
+/// So many sources that cannot be read are named.
+const UNREAD_NAMED: usize = 5;
 
 /// What the operator has for a salvage.
 pub(super) struct Sources<'a> {
@@ -52,12 +57,15 @@ impl Sources<'_> {
     }
 
     /// Reads where the sources end. Also returns the folders that have any, and why the backup cannot be read.
-    async fn look(&self, all: &[Abandoned]) -> (Vec<PathBuf>, Vec<AtHand>, Option<Failure>) {
+    async fn look(
+        &self,
+        all: &[Abandoned],
+        keys: &WrappingKeys,
+    ) -> (Vec<PathBuf>, Vec<AtHand>, Option<Failure>) {
         let mut folders = Vec::new();
         let mut at_hand = Vec::new();
-        let keys = self.keys.load();
         for folder in self.folders {
-            let found = ends::directories_in(folder, &keys, all, &|_| true);
+            let found = ends::directories_in(folder, keys, all, &|_| true);
             folders.extend((!found.is_empty()).then(|| folder.clone()));
             at_hand.extend(found.into_iter().map(|(_, found)| found));
         }
@@ -66,7 +74,7 @@ impl Sources<'_> {
             all[owner].is_tracked && (!all[owner].is_open() || all[owner].has_read_by_name(BACKUP))
         };
         if !self.from.is_empty() && (0..all.len()).any(is_compared) {
-            match ends::backed_up(self.from, &keys, all, &is_compared).await {
+            match ends::backed_up(self.from, keys, all, &is_compared).await {
                 Ok(epochs) => at_hand.extend(epochs.into_iter().map(|epoch| epoch.found)),
                 Err(failure) => return (folders, at_hand, Some(failure)),
             }
@@ -80,8 +88,9 @@ impl Sources<'_> {
         client: &Client,
         all: &[Abandoned],
         folders: &[PathBuf],
+        keys: &WrappingKeys,
     ) -> Result<u64, Failure> {
-        let given = Given { folders, from: self.from, keys: &self.keys.load(), scratch: None };
+        let given = Given { folders, from: self.from, keys, scratch: None };
         given.count_overlooked(client, all, &OffloadArgs::from_urls(self.offload)).await
     }
 }
@@ -94,7 +103,8 @@ pub(super) async fn salvage(
     views: &[NodeView],
     shell: &Shell,
 ) -> Option<Stage> {
-    let (folders, at_hand, unread) = sources.look(all).await;
+    let loaded = sources.keys.load();
+    let (folders, at_hand, unread) = sources.look(all, &loaded).await;
     let unseen =
         at_hand.iter().filter(|source| is_challenged(all, source)).map(|source| source_name(&source.end));
     let unseen = unseen.collect::<Vec<_>>().join(", ");
@@ -106,14 +116,18 @@ pub(super) async fn salvage(
     let salvage = |more: &str| {
         shell.tercet(&format!("salvage{given}{}{keys} --book{more}", flags("--offload", sources.offload)))
     };
+    let unreadable = match ends::unread_in(sources.folders, &loaded, all, client).await {
+        Ok(unreadable) => not_readable(&unreadable),
+        Err(failure) => Some(not_compared(&failure, salvage(""))),
+    };
     let Some(next) = next(all, &at_hand, !sources.from.is_empty()) else {
         let count = match unread {
             Some(failure) => Err(failure.while_doing("the backup")),
             None if at_hand.is_empty() => Ok(0),
-            None => sources.count_overlooked(client, all, &folders).await,
+            None => sources.count_overlooked(client, all, &folders, &loaded).await,
         };
         return match count {
-            Ok(0) => None,
+            Ok(0) => unreadable,
             Ok(count) => Some(overlooked(count, salvage(""))),
             Err(failure) => Some(not_compared(&failure, salvage(""))),
         };
@@ -149,8 +163,25 @@ pub(super) async fn salvage(
     };
     let unread =
         unread.map(|failure| format!("; the backup is not compared with what was salvaged: {failure}"));
-    let summary = format!("{cause}, so acknowledged payments may be missing{}", unread.unwrap_or_default());
+    let unread: String =
+        unread.into_iter().chain(unreadable.map(|stage| format!("; {}", stage.summary))).collect();
+    let summary = format!("{cause}, so acknowledged payments may be missing{unread}");
     Some(Stage { name, summary, steps })
+}
+
+/// The stage for what lies among the sources, and cannot be read by anybody. None: there is no such thing.
+fn not_readable(unread: &[Unread]) -> Option<Stage> {
+    let first = unread.first()?;
+    let count = counted(unread.len() as u64, "source is", "sources are");
+    let named = Vec::from_iter(unread.iter().take(UNREAD_NAMED).map(ToString::to_string)).join("; ");
+    let summary = format!("{count} not read, and may hold entries that the cluster lacks: {named}");
+    let why = "Make it readable, or copy it again. Move it out of the folder only if that cannot be done, or if it is not this cluster's.";
+    let command = format!("mv {} ANOTHER-FOLDER", word(&first.path.to_string_lossy()));
+    Some(Stage {
+        name: "unread",
+        summary,
+        steps: vec![Step { action: "copy", ..Step::run(why, command).decision() }],
+    })
 }
 
 /// The stage for sources that cannot be read with the operator's keys and role, although every history is closed.

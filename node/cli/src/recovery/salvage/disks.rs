@@ -15,8 +15,8 @@ use tercet_storage::{ClosedLog, LogError};
 
 use crate::common::exit::Failure;
 use crate::common::output::{counted, hex, notice};
-use crate::recovery::abandoned::data_dirs_in;
 use crate::recovery::ends::is_whole;
+use crate::recovery::folders::search;
 use tercet_recovery::abandoned::{Abandoned, UNREADABLE, owner_of};
 use tercet_recovery::salvage::{Directory, Origin, Resumed, Source};
 use tercet_replica::identity::format::{self, FormatError};
@@ -109,9 +109,9 @@ pub(super) fn expand(named: &[PathBuf], all: &[Abandoned], wanted: &dyn Fn(usize
         notice(&format!("{}: skipped: {skipped}", dir.display()));
         false
     };
-    let dirs = named.iter().flat_map(|path| match data_dirs_in(path) {
+    let dirs = named.iter().flat_map(|path| match search(path).dirs {
         within if within.is_empty() => vec![path.clone()],
-        within => within.into_iter().filter(is_wanted).collect(),
+        within => within.into_iter().filter(|dir| dir == path || is_wanted(dir)).collect(),
     });
     dirs.collect()
 }
