@@ -13,7 +13,7 @@ from decimal import Decimal
 
 import pytest
 from kit import NEAR_RTT_MS, Cluster, skip_part
-from kit.delivery import A, B, C, House
+from kit.delivery import A, B, C, House, last_files
 from kit.iso_messages import wrap
 from kit.receiving_banks import UNKNOWN, Banks, text
 from kit.restores import Backups, Named
@@ -183,8 +183,10 @@ def restore(dir):
         restored.run_voters()
         restored.registered()
         j.node = restored["a1"]
-        assert f"--void-from {fork}`" in j.deliver(code=3)
-        j.deliver("--void-from", fork)
+        assert "--last-file" in j.deliver(code=3), "a standby may have gone on from this outbox"
+        asked = ["--last-file", last_files(j.banks)]
+        assert f"--void-from {fork}`" in j.deliver(*asked, code=3)
+        j.deliver(*asked, "--void-from", fork)
         assert j.banks.accounts() == kept and not any(bank.settled() for bank in j.banks.values())
         j.tercet("import", "inbox", "--payload", "full")
         j.deliver()

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from kit import DAY, ROOT, TERCET, Cluster, finished, skip_part, wait_for
-from kit.delivery import BANKS, A, B, C, House
+from kit.delivery import BANKS, A, B, C, House, last_files
 from kit.importing import declare_banks, mark
 from kit.receiving_banks import Banks
 from kit.restores import Backups, Named
@@ -21,10 +21,6 @@ DELIVERER, WRITER, OPERATOR, OFFICER = "svc/deliver", "svc/gateway-1", "human/cl
 
 def files(out):
     return {str(path.relative_to(out)): path.read_bytes() for path in out.glob("[!.]*/[!.]*")}
-
-
-def last_files(banks):
-    return ",".join(f"{bank}={banks[bank].files if bank in banks else 0}" for bank in BANKS)
 
 
 def hand_over(banks, out):
@@ -148,7 +144,8 @@ def restored(dir):
         again.registered()
         j.node = again["a1"]
         j.tercet("import", j.table((A, B)), lost, "--payload", "full")
-        assert "--last-file" in j.tercet("deliver", "--out", "spare", code=3)[1]
+        for outbox in ("out", "spare"):
+            assert "--last-file" in j.tercet("deliver", "--out", outbox, code=3)[1]
         asked = ["deliver", "--out", "spare", "--last-file", last_files(j.banks)]
         j.tercet(*asked, "--void-from", j.tercet(*asked, code=3)[1].partition("--void-from ")[2].partition("`")[0])
         hand_over(j.banks, j.dir / "spare")

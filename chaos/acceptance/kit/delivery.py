@@ -16,6 +16,11 @@ A, B, C = BANKS = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ"
 UETRS = [f"7e2ce700-0000-4000-8000-00000000000{number}" for number in range(3)]
 
 
+def last_files(banks: Banks) -> str:
+    """The value of `--last-file`."""
+    return ",".join(f"{bank}={banks[bank].files if bank in banks else 0}" for bank in BANKS)
+
+
 class Desk(Journal):
     """Its imports may debit any bank unless they name their sender, and its banks collect from the outbox `out`."""
 

@@ -60,15 +60,17 @@ impl Run<'_> {
     /// Refuses a journal's first plan, unless the banks are known to collect from this outbox.
     fn ensure_begun(&self, plans: &Plans<'_>) -> Result<(), Failure> {
         let outbox = self.outbox()?;
-        // If it has followed plans, they are lost.
-        if self.latest.is_some() || self.names_every_bank() || outbox.last_plan()? > 0 {
+        if self.latest.is_some() || self.names_every_bank() {
             return Ok(());
         }
         let (journal, out, seq) = (&self.journal.name, self.order.out.display(), outbox.progress().seq);
-        if seq == 0 && plans.facts.restored_seq.is_some() {
+        if plans.facts.restored_seq.is_some() {
             let why = "the journal was restored and records no delivery, but the banks may have files";
             return self.demand_last_files(outbox.progress(), why);
-        } else if seq == 0 && outbox.is_first()
+        }
+        // If it has followed plans, they are lost.
+        if outbox.last_plan()? > 0
+            || seq == 0 && outbox.is_first()
             || is_confirmed(self.order, self.journal, seq, outbox.is_copy())
         {
             return Ok(());
@@ -202,10 +204,12 @@ impl Run<'_> {
         self.void_of_losses(self.outbox()?.progress(), lost).await
     }
 
-    /// Whether the journal may have lost its last plans. An outbox that knows of others then needs the banks' numbers.
+    /// Whether the journal may have lost its last plans. An outbox that knows of others then needs the banks' numbers. After a restore
+    /// each one does, because another may have gone on from where it stopped.
     fn may_lack_plans(&self, plans: &Plans<'_>, known: &Progress) -> Result<bool, Failure> {
         let is_unsure = self.latest.as_ref().is_some_and(|latest| plans.may_lack_plans_after(latest));
-        if is_unsure && self.outbox()?.knows_of_others() {
+        let is_restored = self.latest.as_ref().is_some_and(|latest| plans.was_restored_after(latest));
+        if is_restored || is_unsure && self.outbox()?.knows_of_others() {
             self.demand_last_files(known, DOUBT)?;
         }
         Ok(is_unsure)

@@ -99,10 +99,14 @@ impl Plans<'_> {
         }
     }
 
+    /// Whether the journal was restored, and has recorded no plan since.
+    pub(super) fn was_restored_after(&self, latest: &Recorded) -> bool {
+        self.facts.restored_seq.is_some_and(|kept| latest.stored.seq <= kept)
+    }
+
     /// Whether a takeover or a restore may have lost plans that followed this one, and whose files the banks have.
     pub(super) fn may_lack_plans_after(&self, latest: &Recorded) -> bool {
-        self.facts.restored_seq.is_some_and(|kept| latest.stored.seq <= kept)
-            || latest.plan.is_city && latest.plan.epoch != self.facts.epoch
+        self.was_restored_after(latest) || latest.plan.is_city && latest.plan.epoch != self.facts.epoch
     }
 
     async fn class(&self) -> Result<DurabilityClass, ClientError> {
