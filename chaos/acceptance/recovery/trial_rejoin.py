@@ -4,6 +4,7 @@ Was: three of the four nodes, still copying the log and out of contact with the 
 old, which is the first that the log holds.
 """
 
+import shutil
 import subprocess
 import time
 
@@ -80,6 +81,9 @@ def trial(dir):
         wait_for("the city leads again", lambda: (g := remote.group()) and g.leader in ("a1", "a2"))
         load.stop()
         cluster.whole()
+        kept = cluster["a1"].dir.with_name("a1.epoch-1")
+        for old, why in [(kept, "has been set aside"), (shutil.copytree(kept, dir / "copy"), "from another directory")]:
+            assert why in remote.refuses("rejoin", "--data-dir", str(old))
         receipt = cluster["b1"].client.append("j", ["after"], durability_class=2)[0]
         # Two zones can be a majority and both sites; the third may answer later.
         zones = set(receipt.attestation.zones)

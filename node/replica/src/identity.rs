@@ -45,7 +45,7 @@ use self::fencing::Fencing;
 use self::file::NodeFile;
 pub use self::offline::check_node_file;
 pub use self::offline::{
-    Resting, cluster_and_epoch_of, epoch_of, finish_set_aside, restore_epoch, set_aside,
+    Resting, cluster_and_epoch_of, epoch_of, finish_set_aside, is_set_aside, restore_epoch, set_aside,
 };
 use self::older_peers::OlderPeers;
 use self::parts::{FoundLog, GoesOn, Noted, Traces, judge_log, judge_without_node};

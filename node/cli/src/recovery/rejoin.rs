@@ -2,7 +2,7 @@
 //!
 //! Invariants: the old directory is kept whole beside the new one, unless its deletion is asked for; the two change places in one step, so a
 //! supervisor that starts the node at any moment finds either the one or the other; the old directory is fenced, and the cluster knows
-//! its end, before it is set aside.
+//! its end, before it is set aside; a directory that was set aside, or a copy of it, does not take a running node out of the cluster.
 
 mod site;
 
@@ -20,6 +20,7 @@ use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
 use crate::common::members::{calls, change_all, changes};
 use crate::common::output::{notice, notify, print};
+use crate::common::views::ask_all;
 use crate::recovery::ends::{is_whole, read_log, read_segments};
 use tercet_proto::client::Client;
 use tercet_recovery::abandoned;
@@ -66,7 +67,7 @@ pub(crate) struct RejoinArgs {
 /// Replaces the directory, and tells the cluster.
 ///
 /// # Errors
-/// The directory is in use, is none, or belongs to the cluster's present epoch; or what the cluster refused.
+/// The directory is in use, is none, is not the one that its node uses, or belongs to the cluster's present epoch; or what the cluster refused.
 pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
     match (&args.site, &args.data_dir) {
         (Some(site), _) => site::ask(site, &args.endpoint, &args.approval).await,
@@ -111,6 +112,16 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
             "{node} belongs to the cluster's present epoch, {epoch}: there is nothing to rejoin; if its disk is lost, `tercet member replace {node}`"
         ));
     }
+    let aside =
+        "keep this one for `tercet salvage`, and rejoin only the directory that the node is started with";
+    if identity::is_set_aside(data_dir, own.epoch.number) {
+        return refused(format!("{} has been set aside by an earlier rejoin: {aside}", data_dir.display()));
+    }
+    if is_running(&client, node, &cluster_id, epoch).await? {
+        return refused(format!(
+            "{node} runs in the present epoch, {epoch}, from another directory: {aside}"
+        ));
+    }
     let unapproved = client.clone();
     let changes = changes(&client, node, Change::Replace, &[], false).await?;
     let Some(client) = args.approval.client(&args.endpoint, client, calls(&changes)?).await? else {
@@ -142,6 +153,16 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
         print(&format!("{node} has caught up"))?;
     }
     unfenced.filter(|_| kept.exists()).map_or(Ok(()), |why| Err(Failure::new(Exit::InPart, why)))
+}
+
+/// Whether a node answers as a member of this epoch.
+async fn is_running(client: &Client, node: &str, cluster_id: &str, epoch: u64) -> Result<bool, Failure> {
+    let named = client.topology().await?.nodes.into_iter().filter(|info| info.name == node).collect();
+    Ok(ask_all(client, named).await.iter().flat_map(|view| &view.status).any(|status| {
+        status.cluster_id == cluster_id
+            && status.epoch == epoch
+            && status.standing() != Some(Standing::Fenced)
+    }))
 }
 
 /// Refuses a directory that was put back after it had been fenced, if only a digest could tell its end from the recorded one. The cluster

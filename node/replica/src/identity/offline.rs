@@ -164,6 +164,15 @@ fn keep(dir: &Path, old: &Path, epoch: u64) -> std::io::Result<PathBuf> {
     Ok(kept)
 }
 
+/// Whether a directory of this epoch has a name that [`set_aside`] gives it.
+#[must_use]
+pub fn is_set_aside(dir: &Path, epoch: u64) -> bool {
+    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf());
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    let numbers = name.rsplit_once(".epoch-").and_then(|(_, numbers)| numbers.split('-').next());
+    name.ends_with(JOINING) || numbers.is_some_and(|number| number.parse() == Ok(epoch))
+}
+
 /// Finishes a [`set_aside`] that was interrupted after the two directories had changed places. Returns where the old one is kept. None: there was
 /// nothing to finish.
 ///
@@ -222,8 +231,10 @@ mod tests {
             std::fs::create_dir_all(dir.join("log")).expect("made");
             std::fs::write(dir.join("log/1"), name).expect("written");
             assert_eq!(set_aside(&dir, 1).expect("set aside").file_name().expect("a name"), name);
+            let kept = above.path().join(name);
+            assert!(is_set_aside(&kept, 1) && !is_set_aside(&kept, 2) && !is_set_aside(&dir, 1), "{name}");
             assert_eq!(std::fs::read_dir(&dir).expect("there").count(), 0, "the new one is empty");
-            assert_eq!(std::fs::read_to_string(above.path().join(name).join("log/1")).expect("kept"), name);
+            assert_eq!(std::fs::read_to_string(kept.join("log/1")).expect("kept"), name);
         }
         assert_eq!(std::fs::read_dir(above.path()).expect("there").count(), 3, "nothing else is left");
     }
