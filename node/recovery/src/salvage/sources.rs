@@ -235,3 +235,79 @@ pub(super) fn left_out(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<v1
     }
     decisions
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use tercet_proto::v1::old_end::Basis;
+    use tercet_replica::raft::codec::TAG_PROPOSAL;
+    use tercet_replica::succession::ends::of_old_log;
+    use tercet_storage::cipher::Key;
+    use tercet_storage::disk::SimDisk;
+    use tercet_storage::{ClosedLog, LogOptions, LogRecord, SegmentLog};
+
+    use super::*;
+
+    const CLUSTER: [u8; 16] = [7; 16];
+
+    /// A copy of a node's log whose last record has this payload. Without `is_readable`, only the places of its records are known.
+    fn copy(node_id: u64, last: &'static [u8], is_readable: bool) -> Source {
+        let (disk, key) = (SimDisk::new(0), Key::generate().expect("a key"));
+        let options =
+            LogOptions { segment_bytes: 256 << 10, batch_limit_bytes: 64 << 10, ..LogOptions::default() };
+        let (log, _) = SegmentLog::open_keyed(Box::new(disk.clone()), options, Some(&key), &mut |_| Ok(()))
+            .expect("a log");
+        let record = |index| LogRecord { index, term: 1, leader: 1, tag: TAG_PROPOSAL, payload: last.into() };
+        let (done, finished) = mpsc::channel();
+        log.append(0, vec![record(0), record(1)], Box::new(move |result| drop(done.send(result))))
+            .expect("accepted");
+        finished.recv().expect("answered").expect("durable");
+        log.close();
+        let log = ClosedLog::read_disk_keyed(Box::new(disk), is_readable.then_some(&key))
+            .expect("read")
+            .expect("a log");
+        let log = OldLog { node_id, name: format!("n{node_id}"), incarnation: 1, log };
+        let origin = Origin::Directory(Directory { state: State::FIRST, is_whole: true });
+        Source { owner: 0, end: of_old_log(&log, CLUSTER, Epoch::FIRST), log, origin }
+    }
+
+    /// A city that resumes from snapshots can end at the same term and index as it did before.
+    #[test]
+    fn a_copy_that_cannot_read_its_last_record_reaches_no_end() {
+        let fenced = |last| v1::OldEnd { basis: Basis::Fenced.into(), ..copy(1, last, true).end };
+        let record = Record {
+            cluster_id: CLUSTER,
+            follows: Epoch::FIRST,
+            made_at_us: 0,
+            survivors: Vec::new(),
+            lost_zones: Vec::new(),
+            left_out: Vec::new(),
+            groups: Vec::new(),
+            losses: Vec::new(),
+            confirmed_by: Vec::new(),
+        };
+        let once = || vec![fenced(b"first")];
+        let twice = || vec![fenced(b"first"), fenced(b"again")];
+        // The recorded ends, the sources, and for each branch which of those ends it reaches.
+        for (ends, sources, expected) in [
+            (once(), vec![copy(1, b"first", false)], vec![vec![false]]),
+            (once(), vec![copy(1, b"first", false), copy(2, b"first", true)], vec![vec![true]]),
+            (
+                twice(),
+                vec![copy(1, b"first", false), copy(2, b"again", true)],
+                vec![vec![false, false], vec![false, true]],
+            ),
+            (
+                twice(),
+                vec![copy(1, b"first", true), copy(2, b"again", true)],
+                vec![vec![true, false], vec![false, true]],
+            ),
+        ] {
+            let mut history = Abandoned::untracked(record.clone(), Epoch::FIRST);
+            history.stored.ends.clone_from(&ends);
+            let reached = |branch: &Branch| Vec::from_iter(ends.iter().map(|end| branch.reaches(end)));
+            assert_eq!(Vec::from_iter(by_branch(&[history], sources).iter().map(reached)), expected);
+        }
+    }
+}
