@@ -5,6 +5,7 @@ import shutil
 from contextlib import ExitStack
 
 from kit import ALONE, CITY, cases, eventually, grant, only_story, wait_for
+from kit.checkpoints import Named
 from kit.protocol import GEO
 from kit.recovery import JOURNALS, Clerk, append, payment
 
@@ -96,9 +97,103 @@ def late_disk(clerk):
     os.environ["SUDO_USER"] = "li.wei"
     assert "according to li.wei" in assert_finishes(clerk, 0, is_proven=False)
 
-    late.rename(clerk.dir / "salvage" / "late")
+    for folder in ("log", "lib/tercet"):
+        (clerk.dir / "disk/var" / folder).mkdir(parents=True)
+    (late / "a1.epoch-1").rename(clerk.dir / "disk/var/lib/tercet/a1")
+    (clerk.dir / "salvage/disk1").symlink_to(clerk.dir / "disk")
     assert not clerk.status()["finished"]
     assert_finishes(clerk, 10, is_proven=False)
+
+
+def unread_sources(clerk):
+    """Nothing is finished beside a source that cannot be read, even if the others are enough."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    clerk.lose_the_city()
+    assert_finishes(clerk, 0, is_proven=True)
+    old, late = next(clerk.dir.glob("salvage/*/a1.epoch-1")), clerk.dir / "salvage/late"
+
+    def assert_unread(path):
+        status = clerk.status()
+        assert status["stage"] == "unread" and path.name in status["summary"], status
+        clerk.salvage("--book")
+
+    for part in ("NODE", "log"):
+        shutil.copytree(old, late, ignore=shutil.ignore_patterns(part))
+        assert_unread(late)
+        shutil.rmtree(late)
+    late.symlink_to(clerk.dir / "unmounted")
+    assert_unread(late)
+    late.unlink()
+    with Named(clerk.dir, "unknown") as unknown:
+        unknown.serve()
+        unknown.registered()
+    assert_unread(unknown["a1"].dir.rename(late))
+    shutil.rmtree(late)
+
+    clerk.tercet("keys", "new", "wrong.key")
+    wrong = ["--from", clerk.backup.url, "--key-file", "wrong.key"]
+    clerk.ask("recovery", "status", *wrong, code=6)
+    clerk.salvage("--book", *wrong)
+    clerk.ask("salvage", "mistyped", "--book", code=6)
+    (clerk.dir / "salvage/running").symlink_to(clerk.cluster["c1"].dir)
+    assert clerk.status()["finished"]
+
+
+def nobody_asked(clerk):
+    """A verdict that needs a restarted survivor waits until somebody has vouched for it, and names only that person."""
+    begin(clerk)
+    clerk.cut_off_remote()
+    pay(clerk, "lost")
+    clerk.cluster.kill(*CITY)
+    for name in ("a2", "b2"):
+        shutil.rmtree(clerk.cluster[name].dir)
+    clerk.cluster["c1"].start().wait_status()
+    clerk.follow("salvage")
+    clerk.gather()
+    assert clerk.run(clerk.status()["next"][0], (0, 6)) == 6
+    (step,) = clerk.status()["next"]
+    assert step["decision"] and "c1 did not take over from an older copy" in step["why"], step
+    os.environ["SUDO_USER"] = "li.wei"
+    clerk.run(step)
+    os.environ["SUDO_USER"] = "zhao.min"
+    history = clerk.status()["histories"][0]["id"]
+    clerk.salvage("--book", "--history", history, code=0)
+    assert {one["by"] for one in clerk.status()["histories"][0]["statements"]} == {"li.wei (no certificate)"}
+    assert_finishes(clerk, 10, is_proven=False)
+
+
+def restored_too_late(clerk):
+    """A second restore, to before the first one's target, gets the payments of both clusters back, and not the wrong ones."""
+
+    def restore_through(receipt):
+        clerk.backup.node = clerk.cluster["a1"]
+        clerk.backup("run", "--once")
+        original = clerk.backup.node.status().cluster_id
+        clerk.cluster.kill(*clerk.cluster)
+        clerk.cluster = clerk.new_cluster()
+        source = ["--from", clerk.backup.url, "--cluster", original, "--key-file", clerk.backup.key]
+        target = ["--through", f"plain:{receipt.seq}", "--anyway=other-history", "--reason", "it is the cluster in use"]
+        clerk.tercet("restore", "plan", *source, "--topology", clerk.cluster["a1"].topology, *target)
+        for node in clerk.cluster:
+            clerk.tercet("restore", "run", "plan.json", "--node", node.name, "--data-dir", node.dir, "--key-file", clerk.backup.key)
+        clerk.cluster.serve()
+        clerk.cluster.registered()
+
+    clerk.begin()
+    (right,) = append(clerk.cluster["a1"], "plain", payment("right", 100))
+    # Group 0 goes on behind the second target, whichever group has the journal.
+    append(clerk.cluster["a1"], "unique", payment("other", 5))
+    (first_wrong,) = append(clerk.cluster["a1"], "plain", payment("wrong-1", 1000))
+    append(clerk.cluster["a1"], "plain", payment("wrong-2", 1000))
+    restore_through(first_wrong)
+    pay(clerk, "later")
+    restore_through(right)
+    clerk.gather()
+    assert len(clerk.status()["histories"]) == 2
+    clerk.salvage("--book", "--final", "--after-target", "--leave", "plain:wrong-*", "--reason", "a wrong file", code=0)
+    assert clerk.paid("unique") == {"unique": 5}
+    assert_finishes(clerk, 110, is_proven=False)
 
 
 def city_runs_again(clerk):
@@ -111,6 +206,7 @@ def city_runs_again(clerk):
     remote = clerk.cluster["c1"]
     remote.start().wait_status()
     clerk.follow("rejoin")
+    wait_for("the fenced nodes have told their ends", lambda: len(clerk.status()["histories"][0]["ends"]) == len(CITY))
     clerk.cluster.kill(*CITY)
     for name in CITY:
         shutil.copytree(clerk.cluster[name].dir, clerk.dir / "salvage" / name)
@@ -269,7 +365,7 @@ def earlier_release(clerk):
 
 
 PLAYED = (copies, late_disk, city_runs_again, survivor_from_copy, leader_survives, denied_key, early_denial, branch_in_backup)
-PLAYED += (pattern_left_out, way_back, machines_from_snapshots, earlier_release)
+PLAYED += (pattern_left_out, way_back, machines_from_snapshots, earlier_release, unread_sources, nobody_asked, restored_too_late)
 STORIES = {story.__name__: story for story in PLAYED}
 
 
