@@ -163,32 +163,50 @@ def nobody_asked(clerk):
     assert_finishes(clerk, 10, is_proven=False)
 
 
+def restore_through(clerk, receipt, at="a1"):
+    clerk.backup.node = clerk.cluster[at]
+    clerk.backup("run", "--once")
+    original = clerk.backup.node.status().cluster_id
+    clerk.cluster.kill(*clerk.cluster)
+    clerk.cluster = clerk.new_cluster()
+    source = ["--from", clerk.backup.url, "--cluster", original, "--key-file", clerk.backup.key]
+    target = ["--through", f"plain:{receipt.seq}", "--anyway=other-history", "--reason", "it is the cluster in use"]
+    clerk.tercet("restore", "plan", *source, "--topology", clerk.cluster["a1"].topology, *target)
+    for node in clerk.cluster:
+        clerk.tercet("restore", "run", "plan.json", "--node", node.name, "--data-dir", node.dir, "--key-file", clerk.backup.key)
+    clerk.cluster.serve()
+    clerk.cluster.registered()
+
+
+def restored_before_takeover(clerk):
+    """An epoch behind the target has to be read, although no directory of the epoch before has heard of it."""
+    clerk.begin()
+    (right,) = append(clerk.cluster["a1"], "plain", payment("right", 100))
+    clerk.cut_off_remote()
+    clerk.cluster.kill(*CITY)
+    clerk.cluster["c1"].start().wait_status()
+    clerk.follow("fence")
+    pay(clerk, "later", at="c1")
+    city = [clerk.cluster[name].dir for name in CITY]
+    restore_through(clerk, right, at="c1")
+    book = ["--book", "--final", "--after-target"]
+    assert "epoch 2: none of its data directories was read" in clerk.ask("salvage", *city, *book, code=6).stderr
+    clerk.gather()
+    clerk.salvage(*book, code=0)
+    assert_finishes(clerk, 110, is_proven=False)
+
+
 def restored_too_late(clerk):
     """A second restore, to before the first one's target, gets the payments of both clusters back, and not the wrong ones."""
-
-    def restore_through(receipt):
-        clerk.backup.node = clerk.cluster["a1"]
-        clerk.backup("run", "--once")
-        original = clerk.backup.node.status().cluster_id
-        clerk.cluster.kill(*clerk.cluster)
-        clerk.cluster = clerk.new_cluster()
-        source = ["--from", clerk.backup.url, "--cluster", original, "--key-file", clerk.backup.key]
-        target = ["--through", f"plain:{receipt.seq}", "--anyway=other-history", "--reason", "it is the cluster in use"]
-        clerk.tercet("restore", "plan", *source, "--topology", clerk.cluster["a1"].topology, *target)
-        for node in clerk.cluster:
-            clerk.tercet("restore", "run", "plan.json", "--node", node.name, "--data-dir", node.dir, "--key-file", clerk.backup.key)
-        clerk.cluster.serve()
-        clerk.cluster.registered()
-
     clerk.begin()
     (right,) = append(clerk.cluster["a1"], "plain", payment("right", 100))
     # Group 0 goes on behind the second target, whichever group has the journal.
     append(clerk.cluster["a1"], "unique", payment("other", 5))
     (first_wrong,) = append(clerk.cluster["a1"], "plain", payment("wrong-1", 1000))
     append(clerk.cluster["a1"], "plain", payment("wrong-2", 1000))
-    restore_through(first_wrong)
+    restore_through(clerk, first_wrong)
     pay(clerk, "later")
-    restore_through(right)
+    restore_through(clerk, right)
     clerk.gather()
     assert len(clerk.status()["histories"]) == 2
     clerk.salvage("--book", "--final", "--after-target", "--leave", "plain:wrong-*", "--reason", "a wrong file", code=0)
@@ -365,7 +383,8 @@ def earlier_release(clerk):
 
 
 PLAYED = (copies, late_disk, city_runs_again, survivor_from_copy, leader_survives, denied_key, early_denial, branch_in_backup)
-PLAYED += (pattern_left_out, way_back, machines_from_snapshots, earlier_release, unread_sources, nobody_asked, restored_too_late)
+PLAYED += (pattern_left_out, way_back, machines_from_snapshots, earlier_release)
+PLAYED += (unread_sources, nobody_asked, restored_before_takeover, restored_too_late)
 STORIES = {story.__name__: story for story in PLAYED}
 
 
