@@ -370,7 +370,7 @@ mod tests {
             "journal list",
             "journal show j",
             "append --journal j --file - --batch 100 --json",
-            "append --file salvaged.ndjson --receipts receipts.ndjson",
+            "salvage old --receipts receipts.ndjson",
             "salvage old/a1 old/a2 --certificate position.json --json",
             "read --journal j --from 1 --to 10 --local",
             "tail --journal j --from 7",

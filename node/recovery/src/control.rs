@@ -33,8 +33,6 @@ pub trait Control: Journals {
     fn journals(&self) -> Reply<'_, Vec<v1::Journal>>;
     /// All open holds of a journal, or of one of its accounts.
     fn holds<'a>(&'a self, journal: &'a str, account: Option<&'a str>) -> Reply<'a, Vec<v1::Hold>>;
-    /// An account. If it is not declared, it has only balances.
-    fn account<'a>(&'a self, journal: &'a str, name: &'a str) -> Reply<'a, v1::Account>;
 }
 
 impl Control for Client {
@@ -76,21 +74,6 @@ impl Control for Client {
 
     fn holds<'a>(&'a self, journal: &'a str, account: Option<&'a str>) -> Reply<'a, Vec<v1::Hold>> {
         self.holds(journal, account).boxed()
-    }
-
-    fn account<'a>(&'a self, journal: &'a str, name: &'a str) -> Reply<'a, v1::Account> {
-        async move {
-            match self.account(journal, name).await {
-                Err(ClientError::Refused(refusal)) if refusal.reason == Reason::AccountNotFound => {
-                    Ok(v1::Account {
-                        balances: self.balances(journal, Some(name)).await?,
-                        ..Default::default()
-                    })
-                }
-                account => account,
-            }
-        }
-        .boxed()
     }
 }
 

@@ -10,7 +10,7 @@
 //! | `outcome` | compares what the two histories have made of an entry (pure) |
 //! | `sent` | finds what was settled, sealed or delivered without a receipt (pure) |
 //! | `survey` | judges all lost entries, request by request |
-//! | `list`, `forecast` | make lines for `tercet append`, and predict what the accounts will refuse |
+//! | `list` | reports the entries, and books none |
 //! | `decide`, `book`, `tally`, `close` | what needs a decision (pure), the appends, their result, and the report to the cluster |
 //! | `repeat` | the commands for lost settlements and seals |
 //!
@@ -23,7 +23,6 @@ mod changes;
 mod close;
 mod coverage;
 mod decide;
-mod forecast;
 mod forks;
 mod list;
 mod order;
@@ -49,9 +48,8 @@ pub use self::changes::{Change, access_file};
 use self::coverage::Coverage;
 pub use self::order::{Order, Scope};
 pub use self::output::{Event, Output};
+use self::present::Present;
 pub use self::present::ensure_shown;
-use self::present::{Listed, Present};
-pub use self::repeat::Repeat;
 use self::sources::{Branch, by_branch, left_out, takeovers};
 pub use self::sources::{Directory, Gap, Origin, Replayed, Resumed, Source, Sources};
 pub use self::tally::Tally;
@@ -139,8 +137,7 @@ impl<'a> Salvage<'a> {
         let topology = self.client.topology().await?;
         let nodes = topology.nodes.into_iter().chain(topology.retired_nodes);
         let places: Vec<Voter> = nodes.map(|node| Voter::new(node.id, node.zone, node.site)).collect();
-        let listed = Listed::new();
-        let present = Present::read(self.client, &listed).await?;
+        let present = Present::read(self.client).await?;
         loop {
             let mut replayed = self
                 .branches
@@ -209,12 +206,8 @@ impl<'a> Salvage<'a> {
         .await
     }
 
-    /// Lists the lost entries, and returns the commands that repeat lost settlements and seals.
-    pub async fn list(
-        &mut self,
-        sources: &dyn Sources,
-        output: &mut dyn Output,
-    ) -> Result<Vec<Repeat>, Error> {
+    /// Lists the lost entries.
+    pub async fn list(&mut self, sources: &dyn Sources, output: &mut dyn Output) -> Result<(), Error> {
         let Self { client, order, all, .. } = *self;
         self.with_replayed(sources, async |branches, coverages| {
             branches.iter().try_for_each(|branch| output.tell(Event::Replayed(branch)))?;

@@ -1,21 +1,18 @@
-//! A line of what `tercet salvage` writes and `tercet append` reads: an entry, and what is known of it.
+//! A line of what `tercet salvage` writes: an entry, and what is known of it.
 
 pub mod explain;
-pub mod holds;
+pub(crate) mod holds;
 pub mod now;
-pub mod references;
+pub(crate) mod references;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 
 use self::now::Now;
 use tercet_replica::succession::salvage::Evidence;
 
-/// Why an entry is left out that only `tercet import` may send again.
-pub const IMPORT_AGAIN: &str = "import_again";
-
 /// What is known of an entry of the lost city.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Salvaged {
     /// Its journal.
     pub journal: String,
@@ -34,33 +31,36 @@ pub struct Salvaged {
     /// What an append would find.
     pub now: Now,
     /// The number of the entry that has its key now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub now_seq: Option<u64>,
+    /// The hash of that entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub now_entry_hash: Option<String>,
     /// What the two histories have made of it, if they differ.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub outcomes: Option<Outcomes>,
     /// The entry that books it in its stead, as protobuf JSON: with a key that is not refused, and a link to an entry that is booked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub rebook: Option<Value>,
-    /// The request with net limits that it came with. Its lines follow each other, and are appended together or not at all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The request with net limits that it came with. Its lines follow each other, and are booked together or not at all.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub net_request: Option<NetRequest>,
-    /// That request had conditions instead, which cannot be judged in another history. It is never appended from these lines.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// That request had conditions instead, which cannot be judged in another history.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub had_conditions: bool,
     /// What a person has to consider before it is booked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// In a journal with unique references: the keys of the entries whose references it may use again.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repeats_references_of: Vec<String>,
     /// Its sender had confirmed that it repeats no entry that it only resembles.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub not_repeated: bool,
 }
 
 /// A request with net limits.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NetRequest {
     pub id: String,
     /// How many lines it has.
@@ -68,7 +68,7 @@ pub struct NetRequest {
 }
 
 /// What became of an entry in the lost city, and what has become of it since.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Outcomes {
     pub then: Outcome,
     /// None: it is not in the journal.
@@ -76,7 +76,7 @@ pub struct Outcomes {
 }
 
 /// What one history has made of an entry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Outcome {
     pub key: String,
     #[serde(flatten)]
@@ -84,7 +84,7 @@ pub struct Outcome {
 }
 
 /// How a ledger has recorded an entry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub enum Recorded {
     /// The date is empty in a journal without sessions.
@@ -99,41 +99,15 @@ pub enum Recorded {
     Unknown,
 }
 
-/// A line as it is read.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    entry: Value,
-    salvage: Salvaged,
+/// Whether a text is such a line, of any release.
+pub fn is_line(text: &str) -> bool {
+    serde_json::from_str::<Value>(text).is_ok_and(|line| line.get("salvage").is_some())
 }
 
 impl Salvaged {
     /// Makes a line. `entry` is the entry as protobuf JSON.
     pub fn to_line(&self, entry: &str) -> Result<String, serde_json::Error> {
         Ok(format!(r#"{{"entry":{entry},"salvage":{}}}"#, serde_json::to_string(self)?))
-    }
-
-    /// Reads a line: the entry to send as protobuf JSON, and what is known of it. With `rebooks`, a conflict that has an entry in its stead
-    /// is new. None: the line has another form.
-    pub fn read_line(text: &str, rebooks: bool) -> Option<(String, Self)> {
-        let Line { entry, mut salvage } = serde_json::from_str(text).ok()?;
-        if rebooks && salvage.now == Now::Conflict && salvage.rebook.is_some() {
-            salvage.now = Now::New;
-        }
-        Some((salvage.rebook.take().unwrap_or(entry).to_string(), salvage))
-    }
-
-    /// Why the entry is not appended. None: it is. One that is present already is sent, too: that adds nothing, and brings its receipt.
-    pub const fn why_left_out(&self) -> Option<&'static str> {
-        match (self.evidence, self.now) {
-            (Evidence::Refused, _) => Some("refused"),
-            _ if self.had_conditions => Some("had_conditions"),
-            (_, Now::New | Now::Present) => None,
-            (_, Now::Conflict) => Some("conflict"),
-            (_, Now::DateClosed) => Some("date_closed"),
-            (_, Now::NoJournal) => Some("no_journal"),
-            (_, Now::ImportAgain) => Some(IMPORT_AGAIN),
-        }
     }
 }
 
@@ -142,17 +116,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_reads_back_and_only_what_is_new_or_there_is_sent() {
-        let salvaged = |evidence, now| Salvaged {
+    fn a_line_has_the_entry_and_what_is_known() {
+        let new = Salvaged {
             journal: "j".into(),
             seq: Some(7),
             entry_hash: Some("ab".into()),
             content_hash: "cd".into(),
             recorded_at: "2026-01-05T00:00:00Z".into(),
             class: "city".into(),
-            evidence,
-            now,
+            evidence: Evidence::Possible,
+            now: Now::New,
             now_seq: None,
+            now_entry_hash: None,
             outcomes: None,
             rebook: None,
             net_request: None,
@@ -161,37 +136,11 @@ mod tests {
             repeats_references_of: Vec::new(),
             not_repeated: false,
         };
-        let new = salvaged(Evidence::Possible, Now::New);
         let line = new.to_line(r#"{"key":"k"}"#).expect("JSON");
         assert_eq!(
             line,
             r#"{"entry":{"key":"k"},"salvage":{"journal":"j","seq":7,"entry_hash":"ab","content_hash":"cd","recorded_at":"2026-01-05T00:00:00Z","class":"city","evidence":"possible","now":"new"}}"#
         );
-        assert_eq!(Salvaged::read_line(&line, false), Some((r#"{"key":"k"}"#.to_owned(), new.clone())));
-        assert_eq!(Salvaged::read_line(r#"{"key":"k"}"#, false), None);
-        let why = |evidence, now| salvaged(evidence, now).why_left_out();
-        assert_eq!((new.why_left_out(), why(Evidence::Acknowledged, Now::Present)), (None, None));
-        for now in [Now::Conflict, Now::DateClosed, Now::NoJournal, Now::ImportAgain] {
-            let word = serde_json::to_value(now).expect("JSON");
-            assert_eq!(why(Evidence::Acknowledged, now), word.as_str(), "as in the line");
-        }
-        assert_eq!(why(Evidence::Refused, Now::New), Some("refused"));
-    }
-
-    #[test]
-    fn a_conflict_is_rebooked_only_on_request() {
-        for (now, rebook, rebooks, sent) in [
-            ("conflict", r#"{"key":"other"}"#, false, None),
-            ("conflict", r#"{"key":"other"}"#, true, Some(r#"{"key":"other"}"#)),
-            ("conflict", "null", true, None),
-            ("present", r#"{"key":"other"}"#, false, Some(r#"{"key":"other"}"#)),
-        ] {
-            let known =
-                r#""journal":"j","content_hash":"","recorded_at":"","class":"city","evidence":"possible""#;
-            let line =
-                format!(r#"{{"entry":{{"key":"k"}},"salvage":{{{known},"now":"{now}","rebook":{rebook}}}}}"#);
-            let (entry, salvaged) = Salvaged::read_line(&line, rebooks).expect("a line");
-            assert_eq!(salvaged.why_left_out().is_none().then_some(&*entry), sent, "{line} {rebooks}");
-        }
+        assert!(is_line(&line) && !is_line(r#"{"key":"salvage"}"#));
     }
 }

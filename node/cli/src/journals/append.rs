@@ -27,8 +27,6 @@ use tercet_proto::v1::{Consistency, DurabilityClass};
 
 use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
-use self::replaced::Replaced;
-use self::stale::Stale;
 use crate::common::advice::{advised, advised_for};
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
@@ -36,19 +34,13 @@ use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{Lines, even_unread, notify, print, printable, progress_bytes, progress_counter};
 use crate::journals::journal::ClassArg;
 use crate::money::format_count;
-use tercet_recovery::salvaged::IMPORT_AGAIN;
-use tercet_recovery::salvaged::holds::mark_holds;
-use tercet_recovery::salvaged::now::Now;
-use tercet_recovery::salvaged::references::repeated_seqs;
 
 mod ahead;
 mod dates;
 mod input;
 mod recorded;
 mod records;
-mod replaced;
 mod shared_uetr;
-mod stale;
 
 /// The most bytes of input that are read at once.
 const READ_BYTES: usize = 256 * 1024;
@@ -56,8 +48,6 @@ const READ_BYTES: usize = 256 * 1024;
 const REFUSED_SHOWN: u64 = 20;
 /// So many names that are not plain get a warning.
 const ODD_NAMES_SHOWN: usize = 20;
-/// Why a salvaged entry is left out that has never had an effect.
-const NEVER_BOOKED: &str = "refused";
 /// Metadata of KEY_CONFLICT: `entry=seq` or `first..last=first..last`. The first numbers are positions in the request.
 const CONFLICTS: &str = "conflicts";
 
@@ -67,7 +57,6 @@ const CONFLICTS: &str = "conflicts";
 Examples:
   tercet append --journal payments --file day.ndjson
   produce-entries | tercet append --journal payments --file - --json > receipts.ndjson
-  tercet append --file salvaged.ndjson --receipts receipts.ndjson
 
 A line is the protobuf JSON of tercet.v1.Entry:
   {\"key\":\"k1\",\"kind\":\"payment\",\"businessDate\":\"2026-01-05\",\"postings\":[
@@ -80,18 +69,14 @@ Amounts are whole minor units, without a point: 1,250.00 CNY is 125000. Batches 
 ends the command. The keys make it safe to run the same file again: what is known already is answered and not appended twice.
 
 With --record-refusals a bad payment does not hold up the others: it gets its place in the journal with the reason, and without effect. The
-exit code is 6 then. Do not use it for entries that must be booked together or not at all.
-
-Takes what `tercet salvage` has written as it is: each line names its journal, and only those that are `new` are appended. The others are
-counted, with the reason, and the exit code is 6 unless the lost city had refused them all. With --rebook, what the lost city booked and
-the journal has refused since is booked under another key.")]
+exit code is 6 then. Do not use it for entries that must be booked together or not at all.")]
 pub(crate) struct AppendArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
-    /// The journal. Lines of `tercet salvage` name their own; with this, only those of one journal are taken
+    /// The journal
     #[arg(long, value_name = "NAME")]
     journal: Option<String>,
-    /// The journal of lines that name none, from TERCET_JOURNAL or a context
+    /// The journal from TERCET_JOURNAL or a context
     #[arg(long, value_name = "NAME", hide = true)]
     default_journal: Option<String>,
     /// One entry a line; `-` is standard input
@@ -115,12 +100,6 @@ pub(crate) struct AppendArgs {
     /// Prints a receipt a line, as JSON, instead of a summary
     #[arg(long)]
     json: bool,
-    /// Writes which receipt of the lost city has become which one, as JSON, for lines of `tercet salvage`
-    #[arg(long, value_name = "FILE")]
-    receipts: Option<PathBuf>,
-    /// Also books the conflicts for which `tercet salvage` has written an entry as `rebook`
-    #[arg(long)]
-    rebook: bool,
     #[command(flatten)]
     anyway: AnywayArgs,
 }
@@ -232,27 +211,21 @@ fn head_of(found: Result<v1::Journal, ClientError>) -> Result<u64, ClientError> 
 /// Appends the file.
 ///
 /// # Errors
-/// Exit code 2 for a bad line, 3 for a refused batch, 4 for one whose outcome is unknown, 6 if refusals were recorded, salvaged entries
-/// were left out, or a batch was refused after others were appended.
+/// Exit code 2 for a bad line, 3 for a refused batch, 4 for one whose outcome is unknown, 6 if refusals were recorded, or a batch
+/// was refused after others were appended.
 pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
     let (source, bar) = open(&args.file)?;
-    let input = Batches::new(source, args.file.display().to_string(), args.journal.clone(), args.batch)
-        .or_into(args.default_journal.clone())
-        .rebooking(args.rebook)
-        .netting(args.net_limits);
+    let journal = args.journal.clone().or_else(|| args.default_journal.clone());
+    let input =
+        Batches::new(source, args.file.display().to_string(), journal, args.batch).netting(args.net_limits);
     let client = args.endpoint.connect()?;
     let mut progress = Progress::default();
     if let Some(journal) = &args.journal {
         progress.of(&client, journal).await?;
         bar.set_message(journal.clone());
     }
-    let mut omitted = BTreeMap::new();
-    let result = append_all(&client, &args, input, &mut progress, &mut omitted, &bar).await;
+    let result = append_all(&client, &args, input, &mut progress, &bar).await;
     bar.finish_and_clear();
-    let lacks_salvaged = omitted.keys().any(|why| *why != NEVER_BOOKED);
-    if !omitted.is_empty() && !lacks_salvaged {
-        notify(Notice::RefusedInLostHistory, &left_out(&omitted));
-    }
     let replayed: u64 = progress.0.values().map(|seen| seen.replayed).sum();
     if replayed > 0 {
         notify(
@@ -274,12 +247,13 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
             if !args.json {
                 print(&progress.describe(true))?;
             }
-            let refused = Some(progress.refused()).filter(|count| *count > 0);
-            let refused = refused
-                .map(|count| format!("refused, and without effect: {} of the entries", format_count(count)));
-            let missing =
-                Vec::from_iter(refused.into_iter().chain(lacks_salvaged.then(|| left_out(&omitted))));
-            if missing.is_empty() { Ok(()) } else { Err(Failure::new(Exit::InPart, missing.join("\n"))) }
+            match progress.refused() {
+                0 => Ok(()),
+                count => Err(Failure::new(
+                    Exit::InPart,
+                    format!("refused, and without effect: {} of the entries", format_count(count)),
+                )),
+            }
         }
         Err(failure) if failure.exit == Exit::OutputClosed => Err(failure),
         Err(mut failure) => {
@@ -287,20 +261,9 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
                 failure.exit = Exit::InPart;
             }
             failure.message.push_str(&format!("\nbefore that, {}", progress.describe(false)));
-            if lacks_salvaged {
-                failure.message.push_str(&format!("\n{}", left_out(&omitted)));
-            }
             Err(failure)
         }
     }
-}
-
-/// The salvaged entries that are not appended, by what `tercet salvage` says of them.
-fn left_out(counts: &BTreeMap<&str, u64>) -> String {
-    let advice =
-        if counts.contains_key(IMPORT_AGAIN) { "; run `tercet import` on their files again" } else { "" };
-    let counts = counts.iter().map(|(why, count)| format!("{} {why}", format_count(*count)));
-    format!("left out: {}{advice}", counts.collect::<Vec<_>>().join(", "))
 }
 
 async fn append_all(
@@ -308,20 +271,16 @@ async fn append_all(
     args: &AppendArgs,
     input: Batches<Source>,
     progress: &mut Progress,
-    omitted: &mut BTreeMap<&'static str, u64>,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let class = args.class.map_or(DurabilityClass::Unspecified, DurabilityClass::from);
     let overrides = args.anyway.given()?;
     let file = args.file.display().to_string();
     let mut lines = Lines::new();
-    let mut replaced = args.receipts.as_deref().map(Replaced::create).transpose()?;
     let mut odd_names = BTreeSet::new();
-    let mut stale = Stale::default();
     let mut input = ReadAhead::start(input)?;
     loop {
         let step = input.next_step().await?;
-        *omitted = step.left_out;
         let Some(mut batch) = step.batch? else { break };
         warn_of_odd_names(&batch, &file, &mut odd_names);
         for (account, invalid) in batch.hidden_accounts(&file) {
@@ -335,28 +294,10 @@ async fn append_all(
         }
         let on_refusal =
             if args.record_refusals && !batch.net_limits { OnRefusal::Record } else { OnRefusal::RefuseAll };
-        if on_refusal == OnRefusal::RefuseAll {
-            if acknowledged.journal.as_ref().is_none_or(|journal| journal.all_rules_from == 0) {
-                shared_uetr::ensure_none(client, &batch, &file).await?;
-            }
-            for line in stale.take_out(client, &mut batch).await {
-                acknowledged.refused += 1;
-                if acknowledged.refused <= REFUSED_SHOWN {
-                    notify(Notice::LineRefused, &format!("{file}:{line}: {}", stale::WHY));
-                }
-            }
-            if batch.entries.is_empty() {
-                continue;
-            }
-        }
-        let known = batch.entries.iter().zip(&batch.salvaged);
-        let missing = known.filter_map(|(entry, line)| (line.as_ref()?.now == Now::New).then_some(entry));
-        if !mark_holds(client, &batch.journal, missing).await? {
-            let journal = &batch.journal;
-            let why = format!(
-                "{journal} cannot be read, so its salvaged holds cannot be marked, and could time out before their POSTs are salvaged: append the list as a clearing-operator who may read it"
-            );
-            return Err(Failure::new(Exit::Refused, why));
+        if on_refusal == OnRefusal::RefuseAll
+            && acknowledged.journal.as_ref().is_none_or(|journal| journal.all_rules_from == 0)
+        {
+            shared_uetr::ensure_none(client, &batch, &file).await?;
         }
         let dates: Vec<String> = batch.entries.iter().map(|entry| entry.business_date.clone()).collect();
         // Kept to word the refusals that will be shown.
@@ -367,10 +308,9 @@ async fn append_all(
             durability_class: class.into(),
             on_refusal: on_refusal.into(),
             // Whatever the summary counts apart has a whole receipt in any case: replays, refusals, and entries booked on another date.
-            brief_receipts: !args.json && replaced.is_none(),
+            brief_receipts: !args.json,
             net_limits: batch.net_limits,
-            repeats_references_of: repeated_seqs(client, batch.salvaged.iter().flatten()).await?,
-            not_repeated: args.not_repeated || batch.salvaged.iter().flatten().any(|line| line.not_repeated),
+            not_repeated: args.not_repeated,
             ..Default::default()
         };
         let resent_before = client.resent_writes();
@@ -384,8 +324,8 @@ async fn append_all(
         let has_refusals = is_kept && response.receipts.iter().any(|receipt| receipt.refused.is_some());
         let currencies =
             if has_refusals { recorded::currencies(client, &batch.journal).await } else { Vec::new() };
-        let sent = batch.salvaged.iter().zip(&batch.lines).zip(&dates);
-        for ((at, receipt), ((salvaged, line), date)) in response.receipts.iter().enumerate().zip(sent) {
+        let sent = batch.lines.iter().zip(&dates);
+        for ((at, receipt), (line, date)) in response.receipts.iter().enumerate().zip(sent) {
             acknowledged.count(receipt, date, was_resent);
             if let Some(refusal) = receipt.refused.as_ref().filter(|_| acknowledged.refused <= REFUSED_SHOWN)
             {
@@ -406,20 +346,16 @@ async fn append_all(
                 let line = receipt_to_json(receipt).map_err(|error| Failure::failed(error.to_string()))?;
                 even_unread(lines.line(&line))?;
             }
-            if let (Some(replaced), Some(salvaged)) = (&mut replaced, salvaged) {
-                replaced.add(salvaged, receipt)?;
-            }
         }
         even_unread(lines.flush())?;
         // A caller who may not read a journal that is not converted learns of a doubt only from the answer.
-        let is_checked = acknowledged.journal.is_some() || batch.salvaged.iter().all(Option::is_some);
-        if !is_checked && !response.warnings.is_empty() {
+        if acknowledged.journal.is_none() && !response.warnings.is_empty() {
             let why = format!("{} is booked, but {}", lines_of(&file, &batch), response.warnings.join("; "));
             return Err(Failure::new(Exit::InPart, printable(&why)));
         }
         bar.set_position(if bar.length().is_some() { step.read_bytes } else { progress.count() });
     }
-    replaced.map_or(Ok(()), Replaced::finish)
+    Ok(())
 }
 
 /// Warns once of each name that is not plain. `seen` has those of earlier batches.
@@ -597,13 +533,6 @@ mod tests {
         let journal =
             v1::Journal { head: Some(v1::Head { seq: 3, ..Default::default() }), ..Default::default() };
         assert_eq!(head_of(Ok(journal)).expect("a head"), 3);
-    }
-
-    /// Regression: payments that the command did not append were not mentioned, so they looked appended.
-    #[test]
-    fn what_is_left_out_is_said() {
-        let counts = BTreeMap::from([("conflict", 2), ("no_journal", 1_000)]);
-        assert_eq!(left_out(&counts), "left out: 2 conflict, 1,000 no_journal");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! | `disks`, `backup` | open old data directories, and read a backup as one more old log |
 //! | `opened` | the open sources, with their checkpoints and temporary files |
 //! | `printer`, `differences`, `summary` | print lines, verdicts, conflicts and sums |
+//! | `receipts` | writes which receipt has become which one |
 //!
 //! [`tercet_recovery::salvage`] does the work.
 //!
@@ -17,6 +18,7 @@ mod disks;
 mod given;
 mod opened;
 mod printer;
+mod receipts;
 mod summary;
 
 use std::path::{Path, PathBuf};
@@ -30,6 +32,7 @@ use tercet_recovery::salvage::{Order, Salvage, Scope, ensure_shown};
 pub(super) use self::given::Given;
 use self::opened::Opened;
 use self::printer::Printer;
+use self::receipts::Receipts;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
@@ -46,8 +49,8 @@ use crate::recovery::folders::{Unread, data_dirs_in, search};
 Examples:
   tercet salvage salvage/ --book --endpoint c1:7201
   tercet salvage salvage/ --book --rebook --leave interbank:pay-17 --reason 'paid again as pay-90' --endpoint c1:7201
-  tercet salvage --from s3://bank/ledger --key-file backup.key --endpoint c1:7201 > salvaged.ndjson
-  tercet append --file salvaged.ndjson --receipts receipts.ndjson --endpoint c1:7201
+  tercet salvage --from s3://bank/ledger --key-file backup.key --endpoint c1:7201 > lost.ndjson
+  tercet salvage salvage/ --receipts receipts.ndjson --endpoint c1:7201 > lost.ndjson
 
 Give all old data directories that are left, or a folder that holds them, with their nodes stopped. They are not changed. Directories with
 offloaded units need --offload and its key. You need the role clearing-operator for every journal.
@@ -55,11 +58,11 @@ offloaded units need --offload and its key. You need the role clearing-operator 
 With --book, it books the entries that need no decision, lists the rest, and tells the cluster how far the salvage is. It is safe to repeat.
 The exit code is 0 when nothing can be missing any more, and 6 otherwise. `tercet recovery status` then names the next command.
 
-Without --book, it only lists the entries, one on each line. `evidence` says whether the client can have a receipt: acknowledged, possible,
-not_acknowledged, or refused. `now` says what an append would find: new, present (sent again meanwhile), conflict, date_closed, no_journal, or
-import_again (only `tercet import` may send it). Settlements and seals get no lines. The commands that repeat them go to standard error, and
-so do the sums and what is LOST: what no source can read. The exit code is 6 if an entry has or would get another outcome than it had, if a
-request would be booked in part, if a source is damaged, cut short or not read, or, without --certificate, if nothing was read of a history that is not salvaged.")]
+Without --book, it only reports the entries, one on each line. `evidence` says whether the client can have a receipt: acknowledged, possible,
+not_acknowledged, or refused. `now` says what has become of it: new, present (booked again), conflict, date_closed, no_journal, or import_again
+(only `tercet import` may send it). The sums go to standard error, and so does what is LOST: what no source can read. The exit code is 6 if an
+entry has or would get another outcome than it had, if a source is damaged, cut short or not read, or, without --certificate, if nothing was
+read of a history that is not salvaged.")]
 pub(crate) struct SalvageArgs {
     /// Old data directories, or folders that hold them
     #[arg(value_name = "DIR", required_unless_present = "from")]
@@ -88,6 +91,9 @@ pub(crate) struct SalvageArgs {
     /// With --leave: why
     #[arg(long, value_name = "TEXT", requires = "leave", value_parser = parse_reason)]
     reason: Option<String>,
+    /// After --book has run: writes which lost receipt has become which one, as JSON
+    #[arg(long, value_name = "FILE", conflicts_with = "book")]
+    receipts: Option<PathBuf>,
     /// After a restore with --until or --through: also takes the entries behind that target. Name the wrong ones with --leave
     #[arg(long)]
     after_target: bool,
@@ -164,7 +170,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     if !args.book {
         return list(&args, &all, &mut salvage, &opened).await.and_then(|()| all_compared());
     }
-    let unfinished = salvage.book(&opened, unreadable, &mut Printer::new(args.json)).await?;
+    let unfinished = salvage.book(&opened, unreadable, &mut Printer::new(args.json, None)).await?;
     if unfinished > 0 {
         let count = counted(unfinished, "history is", "histories are");
         return Err(Failure::new(
@@ -185,9 +191,9 @@ async fn list(
     salvage: &mut Salvage<'_>,
     opened: &Opened<'_>,
 ) -> Result<(), Failure> {
-    let mut printer = Printer::new(args.json);
-    let repeats = salvage.list(opened, &mut printer).await.map_err(Failure::from);
-    let listed = repeats.and_then(|repeats| printer.conclude_list(&repeats));
+    let mut printer = Printer::new(args.json, args.receipts.as_deref().map(Receipts::create).transpose()?);
+    let listed = salvage.list(opened, &mut printer).await.map_err(Failure::from);
+    let listed = listed.and_then(|()| printer.conclude_list());
     let mut unread = None;
     for (at, history) in all.iter().enumerate().filter(|(_, history)| history.is_open()) {
         if !salvage.has_sources_of(at) {

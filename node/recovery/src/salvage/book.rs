@@ -17,7 +17,6 @@ use tercet_replica::succession::salvage::{Evidence, History};
 use super::decide::{Action, Decisions, ask, name_of};
 use super::outcome::{Judge, all_rules, is_rejection, sets_timeout};
 use super::output::Output;
-use super::present::Listed;
 use super::repeat::is_repeated;
 use super::survey::{Line, survey};
 use super::tally::{LeftOut, Tally};
@@ -170,9 +169,7 @@ impl Pass<'_> {
         });
         let (positions, entries): (Vec<usize>, Vec<v1::Entry>) = due.unzip();
         let first = &request[0].old.salvaged;
-        if !mark_holds(self.client, &first.journal, entries.iter()).await? {
-            return Err(Error::HiddenJournal(first.journal.clone()));
-        }
+        mark_holds(self.client, &first.journal, entries.iter()).await?;
         let class =
             if first.class == "geo" { v1::DurabilityClass::Geo } else { v1::DurabilityClass::Unspecified };
         let append = v1::AppendRequest {
@@ -283,10 +280,8 @@ pub(super) async fn book(
             unamended: HashMap::new(),
             put_off: puts_off.then(BTreeMap::new),
         };
-        survey(client, groups, &Listed::new(), async |request, journal, judge| {
-            pass.take(request, journal.map(|journal| &journal.settings), judge).await
-        })
-        .await?;
+        survey(client, groups, async |request, journal, judge| pass.take(request, journal, judge).await)
+            .await?;
         let Tally { booked, present, left, undecided, waiting, lines, .. } = pass.tally;
         total.booked += booked;
         let put_off = pass.put_off.unwrap_or_default();
@@ -317,7 +312,7 @@ pub(super) async fn missing(
     decisions: &Decisions,
 ) -> Result<Vec<Missing>, Error> {
     let mut missing = Vec::new();
-    survey(client, groups, &Listed::new(), async |request, _, _| {
+    survey(client, groups, async |request, _, _| {
         let is_missing =
             |action: &Action| !matches!(action, Action::Ignore | Action::Present | Action::Leave);
         let lines = request.iter().zip(decisions.of_request(&request));

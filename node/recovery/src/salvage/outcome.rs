@@ -104,6 +104,7 @@ impl Holders {
 pub(super) struct Verdict {
     pub(super) now: Now,
     pub(super) now_seq: Option<u64>,
+    pub(super) now_entry_hash: Option<String>,
     pub(super) outcomes: Option<Outcomes>,
     pub(super) rebook: Option<v1::Entry>,
     /// What a person has to consider before it is booked.
@@ -204,10 +205,10 @@ fn outcome_of(stored: &v1::StoredEntry) -> Outcome {
 
 impl Verdict {
     fn new(now: Now, stored: Option<&v1::StoredEntry>) -> Self {
-        let now_seq = stored.map(|stored| stored.seq).filter(|seq| *seq > 0);
         Self {
             now,
-            now_seq,
+            now_seq: stored.map(|stored| stored.seq),
+            now_entry_hash: stored.map(|stored| hex(&stored.entry_hash)),
             outcomes: None,
             rebook: None,
             why: None,
@@ -339,7 +340,7 @@ impl Judge {
             if entry.kind() == Kind::Hold {
                 self.missing_holds.insert((salvaged.journal.clone(), entry.key.clone()), entry.clone());
             }
-            // `tercet append` does not move an entry to the open date.
+            // What links to an entry of a closed date is judged again once that is booked.
             let instead = verdict
                 .rebook
                 .as_ref()
@@ -393,7 +394,6 @@ impl Judge {
             Some(booked) if !has_same_effect(entry, booked) => {
                 Verdict::of(Now::Conflict, old, Some(booked), None)
             }
-            // A line that is present is sent, and its key is free.
             Some(_) if own.is_none() => by_key,
             Some(booked) => self.of_booked_twice(old, booked, booked.entry.clone()),
             None => match rebook(entry, target, dates, holders) {

@@ -16,8 +16,8 @@ pub enum Event<'a> {
     Replayed(&'a Replayed<'a>),
     /// The list may lack entries, because these sources are cut short or stale.
     Incomplete(&'a [String]),
-    /// One line of the list. `is_new`: an append of the list would book it.
-    Listed { entry: &'a v1::Entry, salvaged: &'a Salvaged, text: &'a str, is_new: bool },
+    /// One line of the list.
+    Listed { entry: &'a v1::Entry, salvaged: &'a Salvaged, text: &'a str },
     /// A lost change to the cluster needs a decision.
     LostChange(Change<'a>),
     /// All entries of a history that need no decision are booked.

@@ -77,8 +77,6 @@ pub(super) struct Journal {
     pub(super) dates: Dates,
     /// The entries that the lost history has booked, with their old seqs, by transaction.
     lost: HashMap<String, (Option<u64>, v1::Entry)>,
-    /// The transactions that it has refused, and whether the new history has booked each and not undone it.
-    refused: HashMap<String, bool>,
     /// The sessions and currencies in which only the new history has moved money.
     joined: HashSet<(u32, String)>,
     /// The keys of the holds that it has posted.
@@ -96,11 +94,6 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Whether it has booked an entry that the lost history has refused. Undoing that conflict frees limits.
-    pub(super) fn has_booked_a_refusal(&self) -> bool {
-        self.refused.values().any(|is_booked| *is_booked)
-    }
-
     /// The old seq of the lost entry that a booked one stands for. None: only the new history has it.
     fn old_seq(&self, stored: &v1::StoredEntry) -> Option<u64> {
         let entry = stored.entry.as_ref()?;
@@ -118,10 +111,6 @@ impl Journal {
         };
         let transaction = transaction_of(&entry.key);
         let is_new = self.old_seq(stored).is_none();
-        self.refused.entry(transaction.clone()).and_modify(|is_booked| *is_booked = is_new);
-        if let Some(link) = entry.link.as_ref().filter(|_| entry.kind() != Kind::Post) {
-            self.refused.remove(&transaction_of(&link.key));
-        }
         if is_new && entry.kind().moves_balances() && entry.kind() != Kind::Settlement {
             self.joined
                 .extend(entry.postings.iter().map(|posting| (stored.session, posting.currency.clone())));
@@ -137,9 +126,6 @@ impl Journal {
         }
     }
 }
-
-/// The entries that earlier lines of the same list will book, by journal and key. They have no seq.
-pub(super) type Listed = BTreeMap<(String, String), v1::StoredEntry>;
 
 /// The answer to a look-up.
 enum Lookup {
@@ -159,12 +145,11 @@ pub(super) struct Present<'a> {
     client: &'a dyn Control,
     /// If the cluster's log has holes: a client that does not wait for their repair.
     probe: Option<Box<dyn Control>>,
-    listed: &'a Listed,
     pub(super) journals: BTreeMap<String, Journal>,
 }
 
 impl<'a> Present<'a> {
-    pub(super) async fn read(client: &'a dyn Control, listed: &'a Listed) -> Result<Self, Error> {
+    pub(super) async fn read(client: &'a dyn Control) -> Result<Self, Error> {
         let journals = stream::iter(client.journals().await?);
         let journals =
             journals.map(|journal| read_journal(client, journal)).buffered(LOOKUPS).try_collect().await?;
@@ -176,7 +161,7 @@ impl<'a> Present<'a> {
         };
         let views = client.views().await?;
         let probe = views.iter().find(has_holes).map(|view| client.at(&view.info));
-        Ok(Self { client, probe: probe.transpose()?, listed, journals })
+        Ok(Self { client, probe: probe.transpose()?, journals })
     }
 
     /// Notes what has to be searched for a lost entry.
@@ -194,9 +179,6 @@ impl<'a> Present<'a> {
             .extend(entry.link.iter().filter(|_| entry.kind() == Kind::Post).map(|link| link.key.clone()));
         if (matches!(old.then, Recorded::Booked { .. }) || old.is_behind_gap) && !is_rejection(entry) {
             journal.lost.insert(transaction_of(&entry.key), (old.salvaged.seq, entry.clone()));
-        }
-        if matches!(old.then, Recorded::Refused { .. }) || is_rejection(entry) {
-            journal.refused.insert(transaction_of(&entry.key), false);
         }
         if rebooked_hash(&entry.key).is_some() {
             journal.rebooked.entry(transaction_of(&entry.key)).or_default();
@@ -242,7 +224,6 @@ impl<'a> Present<'a> {
                 }
             }
         }
-        self.listed.iter().filter(|((of, _), _)| of == name).for_each(|(_, stored)| journal.note(stored));
         if journal.others.values().any(|others| !others.is_empty()) {
             let accounts = [
                 (self.client as &dyn Journals).accounts(name).await?,
@@ -284,10 +265,7 @@ impl<'a> Present<'a> {
     }
 
     async fn by_key(&self, journal: &str, key: &str) -> Result<Lookup, Error> {
-        let found = match self.listed.get(&(journal.to_owned(), key.to_owned())) {
-            Some(stored) => Lookup::Found(Box::new(stored.clone())),
-            None => self.get(journal, By::Key(key.to_owned())).await?,
-        };
+        let found = self.get(journal, By::Key(key.to_owned())).await?;
         Ok(if let Lookup::Found(stored) = found {
             Lookup::Found(Box::new(as_refusal(*stored)))
         } else {
@@ -386,14 +364,13 @@ async fn read_journal(client: &dyn Control, settings: v1::Journal) -> Result<(St
     };
     let (late, rolls_late) = (late.map(|session| session.business_date), settings.late() == LateRule::Roll);
     let dates = Dates { open: settings.business_date.clone(), late, rolls_late };
-    let (lost, refused, joined, posted, others, rebooked, timing_out) = Default::default();
+    let (lost, joined, posted, others, rebooked, timing_out) = Default::default();
     Ok((
         settings.name.clone(),
         Journal {
             settings,
             dates,
             lost,
-            refused,
             joined,
             posted,
             others,

@@ -13,7 +13,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_replica::succession::salvage::{Evidence, Found, History, SalvageError};
 
 use super::outcome::{Judge, Old, Verdict};
-use super::present::{Journal, LOOKUPS, Listed, Present, ensure_shown};
+use super::present::{LOOKUPS, Present, ensure_shown};
 use super::sent::SentOut;
 use crate::control::Control;
 use crate::error::Error;
@@ -24,12 +24,10 @@ use crate::salvaged::{NetRequest, Recorded, Salvaged};
 pub(super) struct Line {
     pub(super) old: Old,
     pub(super) verdict: Verdict,
-    /// The postings of the entry that it links to, if the journal has that.
-    pub(super) target_postings: Vec<v1::Posting>,
 }
 
 impl Line {
-    /// Says why it is not booked, and keeps `tercet append` from booking it without the rest of its request.
+    /// Says why it is not booked.
     pub(super) fn withhold(&mut self, why: &str) {
         if self.verdict.now == Now::New {
             self.verdict = Verdict::conflict(&self.old, String::new(), None);
@@ -45,6 +43,7 @@ impl Line {
             salvaged.rebook = Some(serde_json::from_str(&text_of(rebook)?).map_err(Error::other)?);
         }
         (salvaged.now, salvaged.now_seq) = (verdict.now, verdict.now_seq);
+        salvaged.now_entry_hash.clone_from(&verdict.now_entry_hash);
         (salvaged.outcomes, salvaged.why) = (verdict.outcomes.clone(), verdict.why.clone());
         salvaged.net_request = salvaged.net_request.map(|net| NetRequest { entries, ..net });
         let line = salvaged.to_line(&text_of(&self.old.entry)?).map_err(Error::other)?;
@@ -72,10 +71,9 @@ fn is_bookkeeping(old: &Old) -> bool {
 pub(super) async fn survey(
     client: &dyn Control,
     groups: &[History<'_>],
-    listed: &Listed,
-    mut take: impl AsyncFnMut(Vec<Line>, Option<&Journal>, &Judge) -> Result<(), Error>,
+    mut take: impl AsyncFnMut(Vec<Line>, Option<&v1::Journal>, &Judge) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (mut present, mut judge) = (Present::read(client, listed).await?, Judge::default());
+    let (mut present, mut judge) = (Present::read(client).await?, Judge::default());
     let journals = || groups.iter().flat_map(History::journals);
     let kept = journals().filter(|(_, shared)| *shared > 0).map(|(journal, _)| &**journal.name());
     ensure_shown(kept, &|name| present.journals.contains_key(name))?;
@@ -102,7 +100,7 @@ pub(super) async fn survey(
         }
         Ok::<_, Error>((old, holders))
     };
-    let journal_of = |line: &Line| present.journals.get(&line.old.salvaged.journal);
+    let journal_of = |line: &Line| present.journals.get(&line.old.salvaged.journal).map(|it| &it.settings);
     let (mut entries, mut request) = (lost_entries(groups).peekable(), Vec::<Line>::new());
     while entries.peek().is_some() {
         // All look-ups end before `take` runs, because they would time out while it does.
@@ -129,11 +127,7 @@ pub(super) async fn survey(
                 let journal = journal_of(before);
                 take(std::mem::take(&mut request), journal, &judge).await?;
             }
-            request.push(Line {
-                old,
-                verdict,
-                target_postings: target.map(|target| target.postings).unwrap_or_default(),
-            });
+            request.push(Line { old, verdict });
         }
     }
     match request.last().map(journal_of) {
@@ -193,6 +187,7 @@ impl From<Found> for Old {
             evidence: found.evidence,
             now: Now::New,
             now_seq: None,
+            now_entry_hash: None,
             outcomes: None,
             rebook: None,
             net_request: found.net_request().map(|id| NetRequest { id: hex(&id[..16]), entries: 0 }),

@@ -3,8 +3,6 @@
 //! Invariant: the mark is booked before its hold.
 
 use tercet_ledger::records::salvaged_hold_key;
-use tercet_proto::client::ClientError;
-use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
@@ -13,34 +11,25 @@ use crate::control::Control;
 use crate::error::Error;
 
 /// Books a NOTE for each hold among `entries` that could time out. Call it just before they are appended, because a salvaged amendment
-/// may have set the time-out a moment ago. Returns false if they cannot be marked, because the caller may not read the journal.
-pub async fn mark_holds<'a>(
+/// may have set the time-out a moment ago.
+pub(crate) async fn mark_holds<'a>(
     client: &dyn Control,
     journal: &str,
     entries: impl Iterator<Item = &'a v1::Entry>,
-) -> Result<bool, Error> {
+) -> Result<(), Error> {
     let holds: Vec<_> =
         entries.filter(|entry| entry.kind() == Kind::Hold && entry.expires_on.is_empty()).collect();
     if holds.is_empty() {
-        return Ok(true);
+        return Ok(());
     }
-    let business_date = match client.get_journal(journal).await {
-        Ok(settings) if settings.hold_timeout_from > 0 || settings.own_hold_timeouts_from > 0 => {
-            settings.business_date
-        }
-        Ok(_) => return Ok(true),
-        // A caller who may only write can still append a list. If there is no such journal, that append says so.
-        Err(ClientError::Refused(refusal))
-            if matches!(refusal.reason, Reason::PermissionDenied | Reason::JournalNotFound) =>
-        {
-            return Ok(false);
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let settings = client.get_journal(journal).await?;
+    if settings.hold_timeout_from == 0 && settings.own_hold_timeouts_from == 0 {
+        return Ok(());
+    }
     let note = |hold: &v1::Entry| v1::Entry {
         key: salvaged_hold_key(&hold.key),
         kind: Kind::Note.into(),
-        business_date: business_date.clone(),
+        business_date: settings.business_date.clone(),
         ..Default::default()
     };
     // Any entry under the key is a mark: also one of an earlier date, and one that is recorded as refused because of a cut-off.
@@ -51,5 +40,5 @@ pub async fn mark_holds<'a>(
         ..Default::default()
     };
     client.append(request).await.map_err(|cause| Error::Marking { journal: journal.to_owned(), cause })?;
-    Ok(true)
+    Ok(())
 }

@@ -1,11 +1,11 @@
 //! What has become of an old entry's key in the new history. Pure.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 /// What an append of the entry would find now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Now {
     /// Nothing has its key.
@@ -43,8 +43,10 @@ pub struct Dates {
 impl Dates {
     /// Whether the journal refuses an entry for its date.
     pub fn is_closed_for(&self, entry: &v1::Entry) -> bool {
-        // An amendment lies in the open session, whatever its date. Dates are written as YYYY-MM-DD.
-        entry.kind() != Kind::Amendment && entry.business_date < self.open && !self.takes_late(entry)
+        // These kinds lie in the open session, whatever their date. Dates are written as YYYY-MM-DD.
+        !matches!(entry.kind(), Kind::Amendment | Kind::Settlement | Kind::DaySeal)
+            && entry.business_date < self.open
+            && !self.takes_late(entry)
     }
 
     /// Whether the journal takes an entry of an earlier date. The ledger decides the same (`days.rs`).

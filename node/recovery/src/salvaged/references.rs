@@ -11,7 +11,7 @@ use super::Salvaged;
 use crate::control::Control;
 
 /// The seqs of the entries whose references these lines may use again. A key that is still free needs none.
-pub async fn repeated_seqs<'a>(
+pub(crate) async fn repeated_seqs<'a>(
     client: &dyn Control,
     lines: impl Iterator<Item = &'a Salvaged>,
 ) -> Result<Vec<u64>, ClientError> {

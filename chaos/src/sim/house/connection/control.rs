@@ -171,12 +171,4 @@ impl Control for Connection {
         };
         self.ask(request).map_ok(|page| page.holds).boxed()
     }
-
-    fn account<'a>(&'a self, journal: &'a str, name: &'a str) -> Reply<'a, v1::Account> {
-        self.ask(v1::GetAccountRequest {
-            journal: journal.into(),
-            account: name.into(),
-            ..Default::default()
-        })
-    }
 }

@@ -1,9 +1,8 @@
 //! Reads the next batches of `tercet append` on a thread of their own, while the cluster works on the one before.
 //!
-//! Invariants: the caller learns of a bad line, and of what was left out, only when it comes to that batch, so reading ahead changes nothing
+//! Invariants: the caller learns of a bad line only when it comes to that batch, so reading ahead changes nothing
 //! that the command says; an input that stalls holds no receipt back; at most two batches wait; a thread that dies is not the input's end.
 
-use std::collections::BTreeMap;
 use std::io::BufRead;
 
 use tokio::sync::mpsc;
@@ -14,7 +13,6 @@ use crate::common::exit::Failure;
 /// One call of [`Batches::next_batch`], and the state of the input behind it.
 pub(super) struct Step {
     pub(super) batch: Result<Option<Batch>, InputError>,
-    pub(super) left_out: BTreeMap<&'static str, u64>,
     pub(super) read_bytes: u64,
 }
 
@@ -28,7 +26,7 @@ impl ReadAhead {
             loop {
                 let batch = input.next_batch();
                 let is_last = !matches!(batch, Ok(Some(_)));
-                let step = Step { batch, left_out: input.left_out().clone(), read_bytes: input.read_bytes() };
+                let step = Step { batch, read_bytes: input.read_bytes() };
                 if sender.blocking_send(step).is_err() || is_last {
                     return;
                 }
@@ -63,14 +61,12 @@ mod tests {
         let first = ahead.next_step().await.expect("a step");
         assert_eq!(first.batch.expect("valid").expect("a batch").lines, [1]);
 
-        let salvage = r#"{"journal":"j","content_hash":"","recorded_at":"","class":"city","evidence":"possible","now":"conflict"}"#;
-        writeln!(producer, "{NOTE}\n{{\"entry\":{NOTE},\"salvage\":{salvage}}}\n{{]").expect("written");
+        writeln!(producer, "{NOTE}\n{{]").expect("written");
         let second = ahead.next_step().await.expect("a step");
         assert_eq!(second.batch.expect("valid").expect("a batch").lines, [2]);
-        assert_eq!((second.left_out.len(), second.read_bytes), (0, 2 * NOTE.len() as u64 + 1));
+        assert_eq!(second.read_bytes, 2 * NOTE.len() as u64 + 1);
         let third = ahead.next_step().await.expect("a step");
-        assert!(matches!(third.batch, Err(InputError::Line { line: 4, .. })), "{:?}", third.batch);
-        assert_eq!(third.left_out, BTreeMap::from([("conflict", 1)]));
+        assert!(matches!(third.batch, Err(InputError::Line { line: 3, .. })), "{:?}", third.batch);
         assert!(ahead.next_step().await.is_err(), "no step is not the end of the input");
     }
 }

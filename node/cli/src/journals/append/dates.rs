@@ -1,6 +1,6 @@
 //! Checks the dates and the endings of a batch for a journal that is not converted, whose leader does not.
 //!
-//! Invariant: salvaged lines and booked keys pass, because their step has been taken.
+//! Invariant: booked keys pass, because their step has been taken.
 
 use tercet_clearing::overrides::Overrides;
 use tercet_ledger::doubts::Ending;
@@ -22,8 +22,7 @@ pub(super) async fn ensure_plausible(
     if journal.all_rules_from > 0 {
         return Ok(());
     }
-    let lines = batch.entries.iter().zip(&batch.lines).zip(&batch.salvaged);
-    for ((entry, line), _) in lines.filter(|(_, salvaged)| salvaged.is_none()) {
+    for (entry, line) in batch.entries.iter().zip(&batch.lines) {
         let located = |failure: Failure| failure.while_doing(format_args!("{file}:{line}"));
         ensure_begun(client, journal, entry).await.map_err(located)?;
         if let Some(ending) = Ending::by_entry(entry).filter(|_| !journal.production)

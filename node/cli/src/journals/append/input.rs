@@ -1,14 +1,12 @@
 //! The input of `tercet append`: converts its records into requests, and fields of requests back into lines.
 //!
-//! A line is an entry, or an entry with what `tercet salvage` knows of it. The latter names its journal.
-//!
-//! Invariants: a batch is of one journal; it is complete and valid before anything of it is sent; every entry keeps its line
+//! Invariants: a batch is complete and valid before anything of it is sent; every entry keeps its line
 //! number; a batch never exceeds the limits of one request; memory is bounded by one batch and one line; a request with net limits
 //! is one batch, with all its lines or none.
 
 mod net;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::io::BufRead;
 
 use prost::Message;
@@ -20,12 +18,15 @@ use tercet_proto::{canonical, json, v1};
 
 use super::records::{Record, RecordError, Records};
 use crate::common::exit::describe_refusal;
-use tercet_recovery::salvaged::Salvaged;
+use tercet_recovery::salvaged::is_line;
 
 /// The size of a request without its entries: the journal's name, the class and their tags.
 const REQUEST_OVERHEAD_BYTES: usize = MAX_JOURNAL_NAME_BYTES + 16;
 /// The size of the tag and the length before each entry of a request.
 const ENTRY_OVERHEAD_BYTES: usize = 5;
+
+const FROM_SALVAGE: &str = "this is a line of `tercet salvage`, whose list is only a report. Book the lost entries with \
+    `tercet salvage DIR --book`, and name those that must not be booked with its --leave";
 
 /// An invalid line, or an input that cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +56,6 @@ struct Item {
     line: u64,
     journal: String,
     entry: v1::Entry,
-    salvaged: Option<Salvaged>,
 }
 
 /// The keys of a batch that is being read. They are collected only when an entry has a link.
@@ -83,8 +83,6 @@ pub(crate) struct Batch {
     pub(crate) entries: Vec<v1::Entry>,
     /// The line number of each entry, from 1.
     pub(crate) lines: Vec<u64>,
-    /// What is known of each entry from before a takeover.
-    pub(crate) salvaged: Vec<Option<Salvaged>>,
     /// Whether limits are judged on their net.
     pub(crate) net_limits: bool,
 }
@@ -94,7 +92,6 @@ impl Batch {
         self.journal = item.journal;
         self.entries.push(item.entry);
         self.lines.push(item.line);
-        self.salvaged.push(item.salvaged);
     }
 
     /// Splits a field like `entries[3].postings[0].amount` into the line of its entry and the rest.
@@ -175,16 +172,11 @@ impl Batch {
 pub(crate) struct Batches<R> {
     records: Records<R>,
     file: String,
-    /// The only journal that is wanted. None: each line names its own.
+    /// None: no journal was given, so every entry is an error.
     journal: Option<String>,
-    /// The journal of lines that name none, if no single one is wanted.
-    default_journal: Option<String>,
     max_entries: usize,
     /// An entry that was read but did not fit into the last batch.
     left_over: Option<Item>,
-    left_out: BTreeMap<&'static str, u64>,
-    /// Whether salvaged conflicts are booked under their other keys.
-    rebooks: bool,
     /// Whether the whole input is one request with net limits.
     net_limits: bool,
     /// Checking an entry writes its canonical bytes, which nobody reads.
@@ -203,29 +195,11 @@ impl<R: BufRead> Batches<R> {
             records: Records::new(source),
             file: file.into(),
             journal,
-            default_journal: None,
             max_entries: max_entries.max(1),
             left_over: None,
-            left_out: BTreeMap::new(),
-            rebooks: false,
             net_limits: false,
             checked: Vec::new(),
         }
-    }
-
-    /// With a journal for the lines that name none.
-    pub(crate) fn or_into(self, default_journal: Option<String>) -> Self {
-        Self { default_journal, ..self }
-    }
-
-    /// Takes the entry that a salvaged conflict has in its stead.
-    pub(crate) fn rebooking(self, rebooks: bool) -> Self {
-        Self { rebooks, ..self }
-    }
-
-    /// How many salvaged entries were left out so far, by reason.
-    pub(crate) const fn left_out(&self) -> &BTreeMap<&'static str, u64> {
-        &self.left_out
     }
 
     /// The number of bytes read from the source.
@@ -238,27 +212,16 @@ impl<R: BufRead> Batches<R> {
     /// # Errors
     /// The first invalid line, before any entry of its batch is returned.
     pub(crate) fn next_batch(&mut self) -> Result<Option<Batch>, InputError> {
-        let mut batch = Batch {
-            entries: Vec::with_capacity(self.max_entries),
-            salvaged: Vec::with_capacity(self.max_entries),
-            ..Batch::default()
-        };
+        if self.net_limits {
+            return self.net_batch();
+        }
+        let mut batch = Batch { entries: Vec::with_capacity(self.max_entries), ..Batch::default() };
         let mut keys = Keys::default();
         let mut bytes = REQUEST_OVERHEAD_BYTES;
         while batch.entries.len() < self.max_entries {
             let Some(item) = self.next_entry()? else { break };
-            if self.net_limits || item.net_request().is_some() {
-                if !batch.entries.is_empty() {
-                    self.left_over = Some(item);
-                    break;
-                }
-                match self.net_batch(item)? {
-                    None => continue,
-                    whole => return Ok(whole),
-                }
-            }
             let entry_bytes = item.entry.encoded_len() + ENTRY_OVERHEAD_BYTES;
-            let fits = bytes + entry_bytes <= MAX_REQUEST_BYTES && item.journal == batch.journal;
+            let fits = bytes + entry_bytes <= MAX_REQUEST_BYTES;
             if !(batch.entries.is_empty() || fits && batch.goes_on_with(&item.entry, &mut keys)) {
                 self.left_over = Some(item);
                 break;
@@ -273,48 +236,25 @@ impl<R: BufRead> Batches<R> {
         if let Some(left_over) = self.left_over.take() {
             return Ok(Some(left_over));
         }
-        loop {
-            let record = self.records.next_record(json::leading_entry).map_err(|error| match error {
-                RecordError::Invalid(why) => self.at_line(why),
-                RecordError::Read(source) => InputError::Read { file: self.file.clone(), source },
-            });
-            let Some(mut record) = record? else { return Ok(None) };
-            let mut salvaged = None;
-            if let Record::Text(text) = &mut record
-                && let Some((entry, known)) = Salvaged::read_line(text, self.rebooks)
-            {
-                *text = entry;
-                salvaged = Some(known);
+        let record = self.records.next_record(json::leading_entry).map_err(|error| match error {
+            RecordError::Invalid(why) => self.at_line(why),
+            RecordError::Read(source) => InputError::Read { file: self.file.clone(), source },
+        });
+        let entry = match record? {
+            None => return Ok(None),
+            Some(Record::Parsed(entry)) => entry,
+            Some(Record::Text(text)) if is_line(&text) => return Err(self.at_line(FROM_SALVAGE.to_owned())),
+            Some(Record::Text(text)) => {
+                json::entry_from_json(&text).map_err(|error| self.not_an_entry(&text, &error))?
             }
-            let named = salvaged.as_ref().map(|salvaged| &salvaged.journal);
-            let journal = named.or(self.journal.as_ref()).or(self.default_journal.as_ref()).cloned();
-            let journal =
-                journal.ok_or_else(|| self.at_line("names no journal: --journal does".to_owned()))?;
-            let is_wanted = self.journal.as_ref().is_none_or(|wanted| *wanted == journal);
-            if !is_wanted {
-                continue;
-            }
-            if self.net_limits && salvaged.is_some() {
-                let why = "a line of `tercet salvage` knows its own request: leave --net-limits out";
-                return Err(self.at_line(why.to_owned()));
-            }
-            let alone = salvaged.as_ref().filter(|salvaged| salvaged.net_request.is_none());
-            if let Some(why) = alone.and_then(Salvaged::why_left_out) {
-                *self.left_out.entry(why).or_default() += 1;
-                continue;
-            }
-            let entry = match record {
-                Record::Parsed(entry) => entry,
-                Record::Text(text) => {
-                    json::entry_from_json(&text).map_err(|error| self.not_an_entry(&text, &error))?
-                }
-            };
-            self.checked.clear();
-            // Whether an account may have hidden characters depends on the journal: see `Batch::hidden_accounts`.
-            canonical::encode_stored_entry(&entry, &mut self.checked)
-                .map_err(|refusal| self.at_line(describe_refusal(&refusal)))?;
-            return Ok(Some(Item { line: self.records.line(), journal, entry, salvaged }));
-        }
+        };
+        let journal = self.journal.clone();
+        let journal = journal.ok_or_else(|| self.at_line("names no journal: --journal does".to_owned()))?;
+        self.checked.clear();
+        // Whether an account may have hidden characters depends on the journal: see `Batch::hidden_accounts`.
+        canonical::encode_stored_entry(&entry, &mut self.checked)
+            .map_err(|refusal| self.at_line(describe_refusal(&refusal)))?;
+        Ok(Some(Item { line: self.records.line(), journal, entry }))
     }
 
     /// The parser counts lines from the beginning of the entry, and does not name a character that only looks like a blank.
@@ -444,30 +384,12 @@ mod tests {
     }
 
     #[test]
-    fn salvaged_lines_name_their_journal_and_only_the_missing_are_taken() {
-        let salvaged = |key: &str, journal: &str, now: &str| {
-            let entry = line(key, "100");
-            format!(
-                r#"{{"entry":{entry},"salvage":{{"journal":"{journal}","seq":7,"entry_hash":null,"content_hash":"","recorded_at":"","class":"city","evidence":"possible","now":"{now}"}}}}"#
-            )
-        };
-        let text = [
-            salvaged("1", "j", "new"),
-            salvaged("2", "j", "conflict"),
-            salvaged("3", "j", "present"),
-            salvaged("4", "k", "new"),
-        ];
-        let text = text.join("\n");
-        let mut input = Batches::new(text.as_bytes(), "-", None, 10);
-        let mut taken = Vec::new();
-        while let Some(batch) = input.next_batch().expect("valid") {
-            assert_eq!(batch.salvaged.iter().flatten().count(), batch.entries.len());
-            taken.push((batch.journal, batch.lines));
+    fn a_line_of_salvage_is_refused_and_an_entry_needs_a_journal() {
+        let listed = format!(r#"{{"entry":{},"salvage":{{"journal":"j","now":"new"}}}}"#, line("1", "100"));
+        for journal in [None, Some("j".to_owned())] {
+            let error = Batches::new(listed.as_bytes(), "-", journal, 10).next_batch().expect_err("a report");
+            assert!(error.to_string().contains("`tercet salvage DIR --book`"), "{error}");
         }
-        assert_eq!(taken, [("j".to_owned(), vec![1, 3]), ("k".to_owned(), vec![4])]);
-        assert_eq!(*input.left_out(), BTreeMap::from([("conflict", 1)]));
-        let only = Batches::new(text.as_bytes(), "-", Some("k".to_owned()), 10).next_batch();
-        assert_eq!(only.expect("valid").expect("a batch").lines, [4]);
         let plain = line("1", "100");
         let error = Batches::new(plain.as_bytes(), "-", None, 10).next_batch().expect_err("no journal");
         assert_eq!(error.to_string(), "-:1: names no journal: --journal does");

@@ -14,11 +14,10 @@ use super::input::Batch;
 use crate::common::exit::Failure;
 use crate::common::once;
 
-/// Refuses such a batch, unless the keys have labels, or both entries are booked in this history or in a lost one.
+/// Refuses such a batch, unless the keys have labels, or both entries are booked.
 pub(super) async fn ensure_none(client: &Client, batch: &Batch, file: &str) -> Result<(), Failure> {
     let is_booked = async |at: usize| {
-        batch.salvaged[at].as_ref().is_some_and(|line| line.seq.is_some())
-            || matches!(once::booked(client, &batch.journal, &batch.entries[at].key).await, Ok(Some(_)))
+        matches!(once::booked(client, &batch.journal, &batch.entries[at].key).await, Ok(Some(_)))
     };
     let mut seen = HashMap::new();
     for (at, entry) in batch.entries.iter().enumerate() {

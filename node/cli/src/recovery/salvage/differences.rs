@@ -81,7 +81,7 @@ fn advice(Outcomes { then, now }: &Outcomes, has_rebook: bool) -> &'static str {
         (_, Some(Recorded::Booked { .. })) => {
             "Compare it with the receipt, and with the instructions that were sent"
         }
-        _ if has_rebook => "Remove the cause, if there is one, and book it with --rebook",
-        _ => "It is not appended from this list: decide with `tercet salvage --book` and --accept or --leave",
+        _ if has_rebook => "Remove the cause, if there is one, and book it with --book --rebook",
+        _ => "Decide with `tercet salvage --book` and --accept or --leave",
     }
 }

@@ -9,15 +9,16 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_recovery::abandoned::Abandoned;
 use tercet_recovery::error::Error;
-use tercet_recovery::salvage::{Event, Output, Repeat, Replayed, Tally, access_file};
+use tercet_recovery::salvage::{Event, Output, Replayed, Tally, access_file};
 use tercet_replica::succession::salvage::commands::Setting;
 
 use super::differences::Differences;
 use super::disks::tell_damaged_units;
+use super::receipts::Receipts;
 use super::summary::{self, Digits, Kind, Sum};
 use crate::common::exit::describe_refusal;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{Lines, counted, even_unread, notice, notify, printable};
+use crate::common::output::{Lines, even_unread, notice, notify, printable};
 use crate::recovery::abandoned::{describe_incomplete, findings, statements};
 
 pub(super) struct Printer {
@@ -26,21 +27,20 @@ pub(super) struct Printer {
     sums: BTreeMap<Kind, Sum>,
     digits: Digits,
     differences: Differences,
-    /// How many requests an append of the list would book only in part.
-    split_requests: u64,
+    receipts: Option<Receipts>,
     /// Why a list may lack entries.
     gaps: Vec<String>,
 }
 
 impl Printer {
-    pub(super) fn new(as_json: bool) -> Self {
+    pub(super) fn new(as_json: bool, receipts: Option<Receipts>) -> Self {
         Self {
             as_json,
             lines: Lines::new(),
             sums: BTreeMap::new(),
             digits: Digits::new(),
             differences: Differences::default(),
-            split_requests: 0,
+            receipts,
             gaps: Vec::new(),
         }
     }
@@ -61,17 +61,13 @@ impl Printer {
     ///
     /// # Errors
     /// Exit code 6 if there is a conflict, or a source is damaged or incomplete.
-    pub(super) fn conclude_list(mut self, repeats: &[Repeat]) -> Result<(), Failure> {
+    pub(super) fn conclude_list(mut self) -> Result<(), Failure> {
         self.lines.flush()?;
-        summary::conclude(&self.digits, &self.sums, repeats, self.as_json);
+        self.receipts.map_or(Ok(()), Receipts::finish)?;
+        summary::conclude(&self.digits, &self.sums, self.as_json);
         let conflicts = self.differences.conclude(self.as_json);
         if self.gaps.is_empty() {
-            conflicts?;
-            let split = counted(self.split_requests, "request", "requests");
-            let why = format!(
-                "an append of the list books {split} only in part; `tercet salvage --book` keeps requests whole"
-            );
-            return if self.split_requests == 0 { Ok(()) } else { Err(Failure::new(Exit::InPart, why)) };
+            return conflicts;
         }
         Err(Failure::new(Exit::InPart, format!("the list may lack entries: {}", self.gaps.join("; "))))
     }
@@ -85,10 +81,9 @@ impl Output for Printer {
     fn tell(&mut self, event: Event<'_>) -> Result<(), Error> {
         match event {
             Event::Replayed(epoch) => self.on_replayed(epoch),
-            Event::Listed { entry, salvaged, text, is_new } => {
-                if let Some(why) = salvaged.why.as_ref().filter(|_| is_new) {
-                    notice(&printable(&format!("IN PART: {}, key {}: {why}", salvaged.journal, entry.key)));
-                    self.split_requests += 1;
+            Event::Listed { entry, salvaged, text } => {
+                if let Some(receipts) = &mut self.receipts {
+                    receipts.add(&entry.key, salvaged).map_err(Error::other)?;
                 }
                 self.differences.add(salvaged);
                 self.sums

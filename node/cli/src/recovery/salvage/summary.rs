@@ -1,11 +1,10 @@
-//! What salvage writes to standard error beside its list: sums, commands to repeat, and what is lost.
+//! What salvage writes to standard error beside its list: sums, and what is lost.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
-use tercet_recovery::salvage::Repeat;
 use tercet_replica::succession::salvage::{Evidence, History, Note};
 
 use crate::common::meaning::describe;
@@ -29,6 +28,10 @@ pub(super) struct Sum {
 impl Sum {
     pub(super) fn add(&mut self, entry: &v1::Entry) {
         self.entries += 1;
+        if entry.kind() == v1::entry::Kind::Settlement {
+            // Its postings only cancel those of payments.
+            return;
+        }
         for posting in entry.postings.iter().filter(|posting| posting.side() == Side::Debit) {
             *self.amounts.entry(posting.currency.clone()).or_default() += i128::from(posting.amount);
         }
@@ -68,14 +71,8 @@ pub(super) fn tell_notes(history: &History<'_>) {
     }
 }
 
-/// Writes the sums and the commands to repeat.
-pub(super) fn conclude(digits: &Digits, sums: &BTreeMap<Kind, Sum>, repeats: &[Repeat], as_json: bool) {
-    for Repeat { journal, command, advice } in repeats {
-        notice(&match as_json {
-            true => json!({ "journal": journal, "repeat": command, "advice": advice }).to_string(),
-            false => format!("REPEAT: {command}\n  {advice}."),
-        });
-    }
+/// Writes the sums.
+pub(super) fn conclude(digits: &Digits, sums: &BTreeMap<Kind, Sum>, as_json: bool) {
     if as_json {
         for ((journal, evidence, now), Sum { entries, amounts }) in sums {
             // Amounts are strings, as in entries: many readers of JSON would round them.
@@ -88,9 +85,7 @@ pub(super) fn conclude(digits: &Digits, sums: &BTreeMap<Kind, Sum>, repeats: &[R
         return;
     }
     if sums.is_empty() {
-        if repeats.is_empty() {
-            notice("what can be read of the old disks holds nothing that the takeover has not carried on");
-        }
+        notice("what can be read of the old disks holds nothing that the takeover has not carried on");
         return;
     }
     let word = |value: Value| value.as_str().unwrap_or_default().to_owned();

@@ -375,11 +375,7 @@ impl Judge {
             return verdict;
         };
         let earlier = self.reversing.entry((old.salvaged.journal.clone(), link.key.clone())).or_default();
-        // Those without a seq are lines of a later history, which the journal does not have yet.
-        let listed =
-            holders.others.iter().filter(|other| other.seq == 0).filter_map(|other| other.entry.as_ref());
-        let listed = listed.filter(|other| other.kind() == Kind::Reversal).flat_map(|other| &other.postings);
-        let wanted: Vec<_> = earlier.iter().chain(listed).chain(&entry.postings).cloned().collect();
+        let wanted: Vec<_> = earlier.iter().chain(&entry.postings).cloned().collect();
         let left = holders.target.as_ref().and_then(|target| match &target.undone {
             Some(undone) if undone.by_seq > 0 => Some(&undone.left),
             _ => target.entry.as_ref().map(|target| &target.postings),

@@ -56,6 +56,7 @@ fn old(stored: &v1::StoredEntry) -> Old {
         evidence: Evidence::Acknowledged,
         now: Now::New,
         now_seq: None,
+        now_entry_hash: None,
         outcomes: None,
         rebook: None,
         net_request: None,

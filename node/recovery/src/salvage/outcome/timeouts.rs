@@ -16,7 +16,6 @@ use tercet_proto::v1::fate::State;
 use tercet_replica::succession::salvage::Evidence;
 
 use super::{Holders, Old, Verdict};
-use crate::salvage::forecast::accounts_of;
 use crate::salvaged::Recorded;
 use crate::salvaged::now::Now;
 
@@ -34,7 +33,7 @@ pub(in crate::salvage) fn sets_timeout(entry: &v1::Entry) -> bool {
 /// The accounts and the UETR of an entry. An open hold can block another entry only if they share one of these.
 fn resources(entry: &v1::Entry) -> impl Iterator<Item = String> {
     let uetr = entry.references.iter().map(|ids| ids.uetr.to_ascii_lowercase());
-    accounts_of(entry).cloned().chain(uetr.filter(|uetr| !uetr.is_empty()))
+    entry.postings.iter().map(|posting| posting.account.clone()).chain(uetr.filter(|uetr| !uetr.is_empty()))
 }
 
 /// What the lost history has done with the holds of one journal. The sets contain the keys of holds.
