@@ -21,6 +21,7 @@
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals`, `held`, `paid` | the payments of a return |
 //! | `details` | whether a booked transaction has changed |
+//! | `tombstones` | the answers that a salvage has kept |
 //! | `legacy` | what the imports of earlier releases have left |
 //! | `send`, `slots` | books entries and records rejections, in order |
 //! | `run` | takes the files through these steps |
@@ -57,6 +58,7 @@ mod run;
 mod send;
 mod slots;
 pub(crate) mod sources;
+mod tombstones;
 mod verdict;
 
 use std::path::PathBuf;
@@ -77,6 +79,7 @@ use self::missing::{Needs, Present};
 pub use self::payload::Payload;
 use self::report::Report;
 pub use self::report::{Described, Finding, Listener, Recorded, Tally};
+pub use self::tombstones::{Fate, Tombstone, tombstone_notes};
 use crate::context::{Context, Host, Work};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;

@@ -8,10 +8,11 @@
 //! | `changes` | compares lost changes of settings with the cluster |
 //! | `present` | looks the lost entries up in the cluster |
 //! | `outcome` | compares what the two histories have made of an entry (pure) |
-//! | `sent` | finds what was settled, sealed or delivered without a receipt (pure) |
+//! | `sent` | finds what was settled, sealed, delivered or shown without a receipt (pure) |
 //! | `survey` | judges all lost entries, request by request |
 //! | `list` | reports the entries, and books none |
 //! | `decide`, `book`, `tally`, `close` | what needs a decision (pure), the appends, their result, and the report to the cluster |
+//! | `tombstones` | uses up the keys of entries that must never be booked |
 //! | `repeat` | the commands for lost settlements and seals |
 //!
 //! [`tercet_replica::succession::salvage`] finds the entries in their logs.
@@ -35,6 +36,7 @@ mod sent;
 mod sources;
 mod survey;
 mod tally;
+mod tombstones;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -20,7 +20,10 @@ pub(super) enum Finality {
 }
 
 /// The codes that a recorded rejection may have.
-pub(super) const CODES: [&str; 7] = ["AM05", "AG01", "AG03", "AGNT", "AM03", "MS03", "NARR"];
+pub(super) const CODES: [&str; 14] = [
+    "AM05", "AG01", "AG03", "AGNT", "AM03", "MS03", "NARR", "AM04", "AM09", "AM23", "AC04", "AC06", "DT04",
+    "TM01",
+];
 
 const OF_0_3_0: &str =
     "version 0.3.0 may have answered it so, and its bank may have sent it again since under other references";
@@ -129,6 +132,8 @@ causes! {
         "a payment with this MsgId and these references is booked and stands, but its text has changed; do not send it again unless it is another payment";
     ChangedRejection: Pending, "NARR", "a row with this id, banks and amount was rejected; this one differs only in other columns, and waits for the clearing house",
         doubt: "its bank may have paid it in another way since";
+    LeftOut: Pending, "NARR", "a payment with this reference and amount was left out of a recovery; this one waits for the clearing house",
+        doubt: "it may be wrong, or may have been paid in another way";
     ByOperator: Recorded, "MS03", "the clearing house has rejected it; a payment that was accepted before under its references stands";
     RefusedAsTwin: Recorded, "AM05", "a payment with this date and TxId is booked already", doubt: OF_0_3_0;
     RefusedAsTimed: Recorded, "AG03", "a payment with TillTm may have been refused before, and stays refused", doubt: OF_0_3_0;

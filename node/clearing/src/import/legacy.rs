@@ -20,6 +20,7 @@ use super::input::Instruction;
 use super::keys::{Key, is_given};
 use super::payload::asked_date;
 use super::slots::{Outcome, Remark, Slot, State, outcome_by};
+use super::tombstones::{Tombstone, is_tombstone};
 use crate::participants::bank_name;
 use crate::records::{IMPORT_CLAIM, IMPORT_REJECTED, IMPORTED};
 
@@ -125,6 +126,9 @@ pub(super) fn earlier<'s>(
             && (details == Some(Details::Different)
                 || details == Some(Details::Changed) && !it.part.rules.order.assumes_same_customers);
         match details {
+            _ if Tombstone::read(entry).is_some_and(|tombstone| tombstone.stands_for(it)) => {
+                refusal = refusal.or(Some(stored));
+            }
             _ if entry.kind() != Kind::Payment => {}
             Some(_) if stored.refused.is_some() => refusal = refusal.or(Some(stored)),
             // The ledger asks whether it is meant again.
@@ -183,13 +187,16 @@ pub(super) async fn recorded_return(
     let stems = Vec::from_iter(payment_keys.iter().map(|key| Key::of_return(key, back).old_stem()));
     let found = books.attempts(stems.iter()).await?;
     let is_ours = |stored: &&v1::StoredEntry| {
-        stored.entry.as_ref().is_some_and(|entry| is_entry_of(back, entry, payment_keys.len() > 1))
+        stored.entry.as_ref().is_some_and(|entry| {
+            is_entry_of(back, entry, payment_keys.len() > 1)
+                || Tombstone::read(entry).is_some_and(|tombstone| tombstone.is_of_message(back))
+        })
     };
     Ok(stems
         .iter()
         .flat_map(|stem| found.of(stem))
         .filter(is_ours)
-        .min_by_key(|it| it.refused.is_some())
+        .min_by_key(|it| it.refused.is_some() || is_tombstone(it))
         .cloned())
 }
 

@@ -1,7 +1,8 @@
 //! Finds the final answers that the journal has. They are replayed before any rule runs.
 //!
 //! Invariants: an answer depends on no alias, limit or flag of today; a sender that could never debit a bank learns nothing of its
-//! payments, and uses up none of its keys; only the operator lifts a rejection, and never one for which the journal has refused an entry.
+//! payments, and uses up none of its keys; only the operator lifts a rejection, and never one for which the journal has refused an entry,
+//! or a tombstone.
 
 use tercet_iso20022::message::MessageType;
 use tercet_ledger::identity::Origin;
@@ -18,6 +19,7 @@ use super::input::Instruction;
 use super::keys::{LAST_ATTEMPT, Stem, is_given, rejected_row_key};
 use super::legacy::{self, Earlier};
 use super::slots::{Outcome, Slot, State, outcome_by};
+use super::tombstones::{is_tombstone, left_out_key};
 use super::verdict::stored_date;
 
 /// The keys under which a transaction's answer may lie.
@@ -31,6 +33,8 @@ struct Places {
     refused: String,
     /// That of the NOTE which says that a row was rejected before an edit.
     rejected_row: Option<String>,
+    /// That of the NOTE which says that a salvage has left such a payment out.
+    left_out: Option<String>,
     /// Those of releases up to 0.5.0.
     old: Vec<String>,
 }
@@ -49,6 +53,7 @@ impl Places {
             undated: stems().filter(|_| it.part.is_table()).map(|stem| stem.undated().to_string()).collect(),
             refused: stem_of_sender.refused_for(order.sender.as_deref()),
             rejected_row: it.part.is_table().then(|| rejected_row_key(it)),
+            left_out: left_out_key(it).filter(|_| it.part.kind != MessageType::Pacs004),
             old: if it.part.kind == MessageType::Pacs004 {
                 Vec::new()
             } else {
@@ -64,6 +69,7 @@ impl Places {
             .chain(&self.old)
             .chain([&self.refused])
             .chain(&self.rejected_row)
+            .chain(&self.left_out)
     }
 }
 
@@ -144,7 +150,7 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
         None => {}
     }
     if let Some(last) = own.last().filter(|_| !Mutant::RejectionForgotten.is_planted()) {
-        if !(is_note(last) && it.is_confirmed_by_name() && own.len() < LAST_ATTEMPT) {
+        if !(is_note(last) && !is_tombstone(last) && it.is_confirmed_by_name() && own.len() < LAST_ATTEMPT) {
             return Some(answered(it, last, Outcome::known(last)));
         }
         (slot.attempt, slot.lifted) =
@@ -157,7 +163,9 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
         return Some(State::Decided(Outcome { is_known: true, ..Cause::OtherSender.into() }));
     }
     let is_edited = slot.has_rejected_row && !it.is_confirmed();
-    bar.or(is_edited.then_some(Cause::ChangedRejection)).filter(|_| it.objection.is_none()).map(State::Barred)
+    let is_left_out = places.left_out.iter().any(|key| !found.of(key).is_empty()) && !it.is_confirmed();
+    let bar = bar.or(is_edited.then_some(Cause::ChangedRejection)).or(is_left_out.then_some(Cause::LeftOut));
+    bar.filter(|_| it.objection.is_none()).map(State::Barred)
 }
 
 #[cfg(test)]

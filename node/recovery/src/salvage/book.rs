@@ -20,12 +20,13 @@ use super::output::Output;
 use super::repeat::is_repeated;
 use super::survey::{Line, survey};
 use super::tally::{LeftOut, Tally};
+use super::tombstones;
 use crate::control::Control;
 use crate::error::Error;
 use crate::salvaged::holds::mark_holds;
 use crate::salvaged::references::repeated_seqs;
 
-/// An entry that is neither in the cluster nor left out.
+/// An entry that is neither in the cluster nor left out, or that lacks its tombstone.
 pub(super) struct Missing {
     pub(super) evidence: Evidence,
     pub(super) is_unlikely: bool,
@@ -58,6 +59,17 @@ impl Pass<'_> {
         let (name, ends_session) =
             (first.salvaged.journal.clone(), matches!(first.entry.kind(), Kind::Cutoff | Kind::Session));
         let mut actions = self.decisions.of_request(&request);
+        for (line, action) in request.iter().zip(&mut actions) {
+            let notes = tombstones::due(line, action);
+            if notes.is_empty() {
+                continue;
+            }
+            if tombstones::append(self.client, &line.old, notes).await? {
+                self.tally.tombstones += 1;
+            } else {
+                *action = ask(&line.old, "another entry has just taken its key. Repeat the command", "");
+            }
+        }
         let decisions = actions.iter().map_while(|action| match action {
             Action::Book(entry) if question_of(entry).is_some() => Some((**entry).clone()),
             _ => None,
@@ -282,8 +294,9 @@ pub(super) async fn book(
         };
         survey(client, groups, async |request, journal, judge| pass.take(request, journal, judge).await)
             .await?;
-        let Tally { booked, present, left, undecided, waiting, lines, .. } = pass.tally;
+        let Tally { booked, tombstones, present, left, undecided, waiting, lines, .. } = pass.tally;
         total.booked += booked;
+        total.tombstones += tombstones;
         let put_off = pass.put_off.unwrap_or_default();
         if booked == 0 && !put_off.is_empty() {
             puts_off = false;
@@ -294,7 +307,7 @@ pub(super) async fn book(
                 let receipts = response.map(|response| response.receipts).unwrap_or_default();
                 total.booked += receipts.iter().filter(|receipt| !receipt.replayed).count() as u64;
             }
-        } else if booked == 0 {
+        } else if booked + tombstones == 0 {
             total.present += present;
             total.left.extend(left);
             total.undecided.extend(undecided);
@@ -313,13 +326,14 @@ pub(super) async fn missing(
 ) -> Result<Vec<Missing>, Error> {
     let mut missing = Vec::new();
     survey(client, groups, async |request, _, _| {
-        let is_missing =
-            |action: &Action| !matches!(action, Action::Ignore | Action::Present | Action::Leave);
+        let is_missing = |line: &Line, action: &Action| {
+            !matches!(action, Action::Ignore | Action::Present | Action::Leave)
+                || !tombstones::due(line, action).is_empty()
+        };
         let lines = request.iter().zip(decisions.of_request(&request));
-        missing.extend(lines.filter(|(_, action)| is_missing(action)).map(|(Line { old, .. }, _)| Missing {
-            evidence: old.salvaged.evidence,
-            is_unlikely: old.is_unlikely,
-        }));
+        missing.extend(lines.filter(|(line, action)| is_missing(line, action)).map(
+            |(Line { old, .. }, _)| Missing { evidence: old.salvaged.evidence, is_unlikely: old.is_unlikely },
+        ));
         Ok(())
     })
     .await?;

@@ -1,7 +1,8 @@
 //! Decides what `tercet salvage --book` does with each entry of a lost request. Pure.
 //!
 //! Invariants: an entry that its client was told is refused is never booked; the missing entries of an all-or-nothing request are booked
-//! together or not at all, unless a person has left some of them out; only an exact `--accept` prevails over a pattern of `--leave`.
+//! together or not at all, unless a person has left some of them out; only an exact `--accept` prevails over a pattern of `--leave`, or
+//! over its tombstone.
 
 use std::collections::HashSet;
 
@@ -11,7 +12,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Left;
 use tercet_replica::succession::salvage::Evidence;
 
-use super::outcome::{Old, is_rejection, transaction_of};
+use super::outcome::{Old, is_rejection, is_timeout, transaction_of};
 use super::repeat::{Repeats, is_repeated};
 use super::survey::Line;
 use crate::salvaged::Recorded;
@@ -30,6 +31,8 @@ pub(super) fn was_passed_over(pending: &v1::salvage_report::Pending) -> bool {
 /// Why an entry behind the target of a restore is not booked by itself.
 pub(super) const AFTER_TARGET: &str =
     "the restore has dropped it on purpose, and it may be one of the wrong entries";
+
+const BOOKED_AGAIN: &str = "it is to be left out, but it has been booked again. Undo it with `tercet reverse` or `tercet hold void`, unless it is owed";
 
 /// The journal and transaction of the entry with this name.
 pub(super) fn transaction_named(name: &str) -> Option<(String, String)> {
@@ -100,6 +103,12 @@ impl Decisions {
         patterns.any(|pattern| *pattern == name || !self.accept.contains(&name) && matches(pattern, &name))
     }
 
+    /// Whether a person has left out this very entry, and not all that a pattern matches.
+    fn leaves_by_name(&self, old: &Old) -> bool {
+        let name = name_of(old);
+        self.leave.iter().any(|left| left.entries.contains(&name))
+    }
+
     /// One action for each line.
     pub(super) fn of_request(&self, request: &[Line]) -> Vec<Action> {
         let mut actions: Vec<Action> = request.iter().map(|line| self.of_line(line)).collect();
@@ -134,8 +143,14 @@ impl Decisions {
         }
         // The commands give a repeated settlement or seal its old key.
         let is_present = verdict.now == Now::Present || is_repeated(&old.entry) && verdict.now_seq.is_some();
+        let is_named = self.accept.contains(&name_of(old));
         if verdict.is_moot || is_present && verdict.why.is_none() {
-            return Action::Present;
+            let is_back = verdict.is_in_force && !is_named && self.leaves_by_name(old);
+            return if is_back { ask(old, BOOKED_AGAIN, "--accept") } else { Action::Present };
+        }
+        if is_rejection(&old.entry) && verdict.now == Now::New && !self.leaves_by_name(old) {
+            // It moves no money, and its bank may have acted on it.
+            return Action::Book(Box::new(verdict.rebook.as_ref().unwrap_or(&old.entry).clone()));
         }
         if self.leaves(old) {
             if self.leave.iter().any(|left| covers(left, &name_of(old), old.recorded_at_us)) {
@@ -148,6 +163,9 @@ impl Decisions {
                     "--accept",
                 );
             }
+        }
+        if verdict.was_left_out && !is_named {
+            return ask(old, "an earlier salvage has left it out", "--accept");
         }
         if self.is_dropped && !is_accepted {
             return ask(old, AFTER_TARGET, "--after-target");
@@ -188,9 +206,9 @@ impl Decisions {
                 return ask(old, &why, "");
             }
             (Some(entry), _) => (entry, Some("--accept")),
-            // The date of a decision or of a rejection means nothing.
+            // The date of a decision or of a time-out means nothing.
             (_, Some(entry))
-                if entry.key == old.entry.key && (question_of(entry).is_some() || is_rejection(entry)) =>
+                if entry.key == old.entry.key && (question_of(entry).is_some() || is_timeout(entry)) =>
             {
                 (entry, None)
             }

@@ -38,7 +38,9 @@ pub(super) async fn list(
 ) -> Result<(), Error> {
     for epoch in epochs {
         let decisions = decided(epoch.source.owner);
-        survey(client, &epoch.groups, async |request, _, _| {
+        survey(client, &epoch.groups, async |mut request, _, _| {
+            // A recorded refusal is listed only as a conflict.
+            request.retain(|line| line.old.refusal.is_none() || line.verdict.outcomes.is_some());
             let entries = request.len();
             for mut line in request {
                 label(&mut line, &decisions);

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tercet_base::hex::encode as hex;
+use tercet_clearing::import::Tombstone;
 use tercet_clearing::participants::Banks;
 use tercet_ledger::identity::{Label, Origin};
 use tercet_ledger::records::IMPORTED;
@@ -28,6 +29,7 @@ pub(super) use self::conversion::all_rules;
 pub(super) use self::rejections::{as_refusal, is_rejection};
 use self::timeouts::LostHolds;
 pub(super) use self::timeouts::{is_timeout, sets_timeout};
+use super::tombstones::may_get_tombstone;
 use crate::salvaged::now::{Dates, Now, has_import_suffix, now};
 use crate::salvaged::{Outcome, Outcomes, Recorded, Salvaged};
 
@@ -42,6 +44,8 @@ pub(super) struct Old {
     /// Without what the new history says.
     pub(super) salvaged: Salvaged,
     pub(super) then: Recorded,
+    /// Why it was recorded as refused.
+    pub(super) refusal: Option<v1::Refusal>,
     pub(super) recorded_at_us: i64,
     /// Tells its request from the others of its journal, if that request was all or nothing.
     pub(super) request: Option<(u64, u32)>,
@@ -49,6 +53,15 @@ pub(super) struct Old {
     pub(super) is_behind_gap: bool,
     /// Its client has a receipt only if a survivor took over from an older copy of its directory.
     pub(super) is_unlikely: bool,
+    /// A look-up or a refusal can have shown it, even if its client has no receipt.
+    pub(super) may_be_shown: bool,
+}
+
+impl Old {
+    /// Whether anybody can have been told what has become of it.
+    fn may_be_known(&self) -> bool {
+        self.salvaged.evidence != Evidence::NotAcknowledged || self.may_be_shown
+    }
 }
 
 /// What the journal has under the keys of an old entry.
@@ -113,8 +126,16 @@ pub(super) struct Verdict {
     pub(super) doubtful: Option<v1::Entry>,
     /// The journal has its effect already, though not the entry itself.
     pub(super) is_moot: bool,
-    /// No client has a receipt for it, but the lost history may have settled, sealed or delivered it.
+    /// No client has a receipt for it, but the lost history may have settled, sealed, delivered or shown it.
     pub(super) was_sent_out: bool,
+    /// The journal's open date, if nothing has its key.
+    pub(super) free_on: Option<String>,
+    /// It is a hold that has timed out with nothing posted.
+    pub(super) has_timed_out: bool,
+    /// Its key has the tombstone of an entry that a person has left out.
+    pub(super) was_left_out: bool,
+    /// The journal has booked money under its key, and has not undone that.
+    pub(super) is_in_force: bool,
 }
 
 pub(super) fn is_imported(key: &str) -> bool {
@@ -195,6 +216,10 @@ fn is_undone(stored: &v1::StoredEntry) -> bool {
         || stored.fate.as_ref().is_some_and(|fate| matches!(fate.state(), State::Voided | State::Expired))
 }
 
+fn tombstone_in(stored: &v1::StoredEntry) -> Option<Tombstone> {
+    stored.entry.as_ref().and_then(Tombstone::read)
+}
+
 fn outcome_of(stored: &v1::StoredEntry) -> Outcome {
     let result = match &stored.refused {
         Some(refusal) => Recorded::Refused { reason: refusal.reason.clone() },
@@ -215,6 +240,10 @@ impl Verdict {
             doubtful: None,
             is_moot: false,
             was_sent_out: false,
+            free_on: None,
+            has_timed_out: false,
+            was_left_out: false,
+            is_in_force: false,
         }
     }
 
@@ -236,7 +265,7 @@ impl Verdict {
 pub(super) struct Judge {
     /// The journals, sessions and currencies for which the city may have sent instructions.
     settled: HashSet<(String, u32, String)>,
-    /// The postings that the city booked under a later attempt, by journal and first attempt.
+    /// The postings that the city booked under a later attempt, by journal and transaction.
     resent: HashMap<(String, String), Vec<v1::Posting>>,
     /// The entries that cannot be linked to as they were, by journal and key. With the key and content hash of the entry in their stead.
     replaced: HashMap<(String, String), Option<(String, Bytes)>>,
@@ -297,17 +326,38 @@ impl Judge {
         }
         if let Some(Body::Settlement(lost)) = &entry.body {
             self.settled.insert((salvaged.journal.clone(), lost.session, lost.currency.clone()));
-        } else if has_import_suffix(&entry.key) && !is_rejection(entry) {
-            let first = first_attempt(&entry.key).to_owned();
-            self.resent.insert((salvaged.journal.clone(), first), entry.postings.clone());
+        } else if (has_import_suffix(&entry.key) || rebooked_hash(&entry.key).is_some())
+            && !is_rejection(entry)
+        {
+            self.resent
+                .insert((salvaged.journal.clone(), transaction_of(&entry.key)), entry.postings.clone());
         }
     }
 
-    /// `dates`: those of the journal, if it is there. None: it is not listed.
+    /// `dates`: those of the journal, if it is there. None: nothing has to be said or done about it.
     pub(super) fn decide(&mut self, old: &Old, dates: Option<&Dates>, holders: &Holders) -> Option<Verdict> {
-        if matches!(old.then, Recorded::Refused { .. }) {
-            return self.of_refused(old, holders).filter(|_| !is_timeout(&old.entry));
-        }
+        let own = holders.own.as_ref();
+        let free_on =
+            dates.filter(|_| own.is_none() && !holders.is_unreadable).map(|dates| dates.open.clone());
+        let verdict = if matches!(old.then, Recorded::Refused { .. }) {
+            let is_final = old.may_be_known() && (may_get_tombstone(&old.entry) || is_rejection(&old.entry));
+            let conflict = self.of_refused(old, holders).filter(|_| !is_timeout(&old.entry));
+            conflict.or_else(|| (is_final && free_on.is_some()).then(|| Verdict::new(Now::New, None)))?
+        } else {
+            self.compare(old, dates, holders)?
+        };
+        let is_money = !old.entry.postings.is_empty() && old.entry.kind() != Kind::Settlement;
+        Some(Verdict {
+            free_on,
+            was_left_out: own.and_then(tombstone_in).is_some_and(|it| it.is_left_out())
+                && !is_rejection(&old.entry),
+            is_in_force: is_money && holders.booked().is_some_and(|booked| !is_undone(booked)),
+            ..verdict
+        })
+    }
+
+    /// Of an entry that the lost history has not recorded as refused.
+    fn compare(&mut self, old: &Old, dates: Option<&Dates>, holders: &Holders) -> Option<Verdict> {
         let (Old { entry, salvaged, .. }, own) = (old, holders.own.as_ref());
         let has_same_content = own.map(|own| hex(&own.content_hash) == salvaged.content_hash);
         let now = match now(dates, entry, has_same_content) {
@@ -354,10 +404,10 @@ impl Judge {
     /// A conflict if a client can have heard of the refusal, and the journal moves money for it that the city did not move.
     fn of_refused(&self, old: &Old, holders: &Holders) -> Option<Verdict> {
         let Old { entry, salvaged, .. } = old;
-        let resent = self.resent.get(&(salvaged.journal.clone(), first_attempt(&entry.key).to_owned()));
+        let resent = self.resent.get(&(salvaged.journal.clone(), transaction_of(&entry.key)));
         let booked =
             holders.booked().filter(|booked| is_same_transaction(entry, booked) && !is_undone(booked))?;
-        (salvaged.evidence != Evidence::NotAcknowledged && resent != Some(&entry.postings))
+        (old.may_be_known() && resent != Some(&entry.postings))
             .then(|| Verdict::of(Now::Conflict, old, Some(booked), None))
     }
 
@@ -385,7 +435,11 @@ impl Judge {
         }
         // Those releases have also given a suffix to another message with the same transaction.
         let is_transaction = has_origin || is_imported(&entry.key) && !has_import_suffix(&entry.key);
-        let is_ours = |stored: &&v1::StoredEntry| is_transaction || is_same_transaction(entry, stored);
+        let is_ours = |stored: &&v1::StoredEntry| {
+            is_transaction
+                || is_same_transaction(entry, stored)
+                || tombstone_in(stored).is_some_and(|it| it.content_hash == salvaged.content_hash)
+        };
         let refused = holders.all().filter(|stored| stored.refused.is_some()).find(is_ours);
         if refused.is_none() && target.is_none() {
             return by_key;

@@ -1,6 +1,7 @@
 //! Finds the lost entries that no client has a receipt for, and that have left the cluster all the same. Pure.
 //!
-//! A settlement, a seal and a delivery take in whatever the journal holds, whether or not its sender was answered.
+//! A settlement, a seal and a delivery take in whatever the journal holds, whether or not its sender was answered. So did
+//! the look-ups and refusals of release 0.5.0.
 //!
 //! Invariant: such an entry is neither booked nor passed over without a person's decision.
 
@@ -11,12 +12,14 @@ use tercet_proto::v1::entry::Kind;
 use tercet_replica::succession::salvage::Evidence;
 use tercet_storage::mutants::Mutant;
 
-use super::outcome::{Old, Verdict};
+use super::outcome::{Old, Verdict, is_rejection};
 use super::repeat::is_repeated;
 use crate::salvaged::Recorded;
 use crate::salvaged::now::Now;
 
 const WHY: &str = "the disks show no receipt for it, but a later settlement, seal or delivery of the lost history may have sent it out";
+
+const SHOWN: &str = "the disks show no receipt for it, but a look-up or a refusal as a duplicate may have shown it, so its sender may take it for booked";
 
 /// By journal: the seq of the last lost record of a settlement, a seal or a delivery.
 #[derive(Debug, Default)]
@@ -40,12 +43,18 @@ impl SentOut {
     /// Marks the verdict on an entry that would be passed over although it may have been sent out.
     pub(super) fn review(&self, old: &Old, mut verdict: Verdict) -> Verdict {
         let last = self.0.get(&old.salvaged.journal);
-        verdict.was_sent_out = (old.salvaged.evidence == Evidence::NotAcknowledged || old.is_unlikely)
+        let is_sent = (old.salvaged.evidence == Evidence::NotAcknowledged || old.is_unlikely)
             && !Mutant::SentOutPassedOver.is_planted()
             && old.entry.kind() != Kind::Note
             && booked_seq(old).zip(last).is_some_and(|(seq, last)| seq <= *last);
+        let is_shown = old.salvaged.evidence == Evidence::NotAcknowledged
+            && old.may_be_shown
+            && booked_seq(old).is_some()
+            && (old.entry.kind() != Kind::Note || is_rejection(&old.entry));
+        verdict.was_sent_out = is_sent || is_shown;
         if verdict.was_sent_out && verdict.now != Now::Present && !is_repeated(&old.entry) {
-            verdict.why = Some(verdict.why.map_or(WHY.to_owned(), |why| format!("{WHY}; {why}")));
+            let how = if is_sent { WHY } else { SHOWN };
+            verdict.why = Some(verdict.why.map_or(how.to_owned(), |why| format!("{how}; {why}")));
         }
         verdict
     }

@@ -201,6 +201,8 @@ impl From<Found> for Old {
             request: found.atomic_request(),
             recorded_at_us: found.recorded_at_us,
             is_unlikely: found.is_unlikely(),
+            may_be_shown: found.may_be_shown(),
+            refusal: found.outcome().and_then(|(result, _)| result.to_proto()),
             is_behind_gap: found.is_behind_gap(),
             entry: found.entry,
             salvaged,

@@ -8,6 +8,8 @@ pub struct Tally {
     /// The entries that this run has booked. They count as present, too.
     pub booked: u64,
     pub present: u64,
+    /// The keys that this run has used up, of entries that were refused, had timed out, or are left out.
+    pub tombstones: u64,
     pub left: Vec<LeftOut>,
     /// The entries that need a decision, and those that wait for them.
     pub undecided: Vec<Pending>,

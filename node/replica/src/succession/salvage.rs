@@ -48,6 +48,9 @@ pub use self::note::Note;
 pub use self::old_log::OldLog;
 pub(super) use self::old_log::describe;
 
+/// From this level on, no node answers with an entry that has not reached the class of its request.
+const ANSWERS_WAIT_FROM_LEVEL: u16 = 6;
+
 /// A disk failed, or holds what this version cannot read.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -159,7 +162,11 @@ pub fn histories_from_checkpoints<'a>(
     // A restored cluster may have other nodes than the one whose disks these are.
     let places = histories.first().and_then(History::places).unwrap_or_else(|| places.to_vec());
     let bound = histories.first().map(|first| first.bound(&places)).unwrap_or_default();
-    histories.iter_mut().for_each(|history| history.judge(record, &places, &bound));
+    let answered_early = histories.first().is_none_or(History::may_have_answered_early);
+    for history in &mut histories {
+        history.answered_early = answered_early;
+        history.judge(record, &places, &bound);
+    }
     Ok(histories)
 }
 
@@ -183,6 +190,8 @@ pub struct History<'a> {
     possible: Watermarks,
     /// The same, if every survivor took over from its newest directory.
     likely: Watermarks,
+    /// Whether look-ups and refusals can have shown entries of class `geo` that only the city had.
+    answered_early: bool,
     holders: Holders,
     /// The journals with the seqs of their entries behind the position.
     journals: Vec<(Arc<str>, RangeInclusive<u64>)>,
@@ -214,6 +223,7 @@ impl<'a> History<'a> {
             placed: Placed::default(),
             possible: Watermarks::default(),
             likely: Watermarks::default(),
+            answered_early: true,
             holders: Holders::default(),
             journals: Vec::new(),
             outside: Vec::new(),
@@ -434,6 +444,13 @@ impl<'a> History<'a> {
             .iter()
             .map(|node| Some(Voter::new(node.id, node.zone.as_str(), site_of(&node.zone)?)))
             .collect()
+    }
+
+    /// Whether nodes of release 0.5.0 can have run behind the position; only group 0 knows the level.
+    fn may_have_answered_early(&self) -> bool {
+        let is_raise = |note: &Note| matches!(note, Note::Command { command: Command::RaiseLevel { level, .. }, .. } if *level <= ANSWERS_WAIT_FROM_LEVEL);
+        self.ledger.cluster().is_none_or(|cluster| cluster.level < ANSWERS_WAIT_FROM_LEVEL)
+            || self.notes.iter().any(is_raise)
     }
 
     /// The name of a node of the old cluster; only group 0 knows them.

@@ -18,7 +18,7 @@ use super::receipts::Receipts;
 use super::summary::{self, Digits, Kind, Sum};
 use crate::common::exit::describe_refusal;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{Lines, even_unread, notice, notify, printable};
+use crate::common::output::{Lines, counted, even_unread, notice, notify, printable};
 use crate::recovery::abandoned::{describe_incomplete, findings, statements};
 
 pub(super) struct Printer {
@@ -103,6 +103,12 @@ impl Output for Printer {
                     .created
                     .iter()
                     .for_each(|name| notice(&format!("journal {name} was lost, and is created again")));
+                if tally.tombstones > 0 {
+                    let keys = counted(tally.tombstones, "key is", "keys are");
+                    let why =
+                        "of entries that were refused, had timed out or are left out: no retry books them";
+                    notify(Notice::RefusedInLostHistory, &format!("{keys} used up, {why}"));
+                }
                 let written = tally.lines.iter().try_for_each(|line| self.lines.line(line));
                 even_unread(written.and_then(|()| self.lines.flush())).map_err(Error::other)?;
             }

@@ -210,7 +210,10 @@ impl Judge {
                 .get_mut(&old.salvaged.journal)
                 .is_some_and(|holds| holds.drop_if_timed_out(&entry.key))
         {
-            return verdict.moot("the hold had timed out with nothing posted");
+            return Verdict {
+                has_timed_out: true,
+                ..verdict.moot("the hold had timed out with nothing posted")
+            };
         }
         if holders.has_ended
             || matches!(&entry.body, Some(Body::Cutoff(cutoff)) if cutoff.closing < dates.open)

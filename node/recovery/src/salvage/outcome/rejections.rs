@@ -1,11 +1,13 @@
-//! Judges the NOTEs that import keeps under the keys of the transactions that it has rejected.
+//! Judges the NOTEs that keep something from being booked: the rejections of import, and tombstones.
 //!
 //! Invariant: such a NOTE in the journal counts as a recorded refusal, and never as its transaction.
 
+use tercet_clearing::import::Tombstone;
+use tercet_ledger::records::IMPORT_REJECTED;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::{Holders, Judge, Old, Verdict, first_attempt, is_imported, is_undone, outcome_of};
+use super::{Holders, Judge, Old, Verdict, is_imported, is_undone, outcome_of, transaction_of};
 use crate::salvaged::now::{Dates, Now};
 use crate::salvaged::{Outcome, Outcomes, Recorded};
 
@@ -13,13 +15,20 @@ use crate::salvaged::{Outcome, Outcomes, Recorded};
 const REJECTED: &str = "RJCT";
 
 pub(in crate::salvage) fn is_rejection(entry: &v1::Entry) -> bool {
-    entry.kind() == Kind::Note && is_imported(&entry.key)
+    entry.kind() == Kind::Note
+        && (is_imported(&entry.key)
+            || entry.key.starts_with(IMPORT_REJECTED)
+            || Tombstone::read(entry).is_some())
+}
+
+fn reason_of(rejection: &v1::Entry) -> String {
+    Tombstone::read(rejection).map_or_else(|| REJECTED.to_owned(), |tombstone| tombstone.outcome)
 }
 
 /// Marks a rejection as refused. Other entries stay as they are.
 pub(in crate::salvage) fn as_refusal(mut stored: v1::StoredEntry) -> v1::StoredEntry {
-    if stored.entry.as_ref().is_some_and(is_rejection) {
-        stored.refused.get_or_insert_with(|| v1::Refusal { reason: REJECTED.into(), ..Default::default() });
+    if let Some(rejection) = stored.entry.as_ref().filter(|entry| is_rejection(entry)) {
+        stored.refused = Some(v1::Refusal { reason: reason_of(rejection), ..Default::default() });
     }
     stored
 }
@@ -30,7 +39,7 @@ impl Judge {
         let (entry, own) = (&old.entry, holders.own.as_ref());
         let by_key = Verdict::new(if is_same { Now::Present } else { Now::New }, own);
         let was_booked_later =
-            self.resent.contains_key(&(old.salvaged.journal.clone(), first_attempt(&entry.key).to_owned()));
+            self.resent.contains_key(&(old.salvaged.journal.clone(), transaction_of(&entry.key)));
         match holders.booked() {
             _ if is_same => by_key,
             _ if holders.is_unreadable => Verdict::doubt(
@@ -45,8 +54,10 @@ impl Judge {
                 by_key.moot("its transaction has ended as in the lost history")
             }
             Some(booked) => {
-                let then =
-                    Outcome { key: entry.key.clone(), result: Recorded::Refused { reason: REJECTED.into() } };
+                let then = Outcome {
+                    key: entry.key.clone(),
+                    result: Recorded::Refused { reason: reason_of(entry) },
+                };
                 let outcomes = Some(Outcomes { then, now: Some(outcome_of(booked)) });
                 Verdict { outcomes, ..Verdict::new(Now::Conflict, Some(booked)) }
             }

@@ -1,9 +1,14 @@
 //! The verdicts on entries that the two histories have treated differently.
 
+use tercet_clearing::import::{Fate, tombstone_notes};
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use super::*;
+use crate::salvage::decide::{Action, Decisions};
+use crate::salvage::sent::SentOut;
+use crate::salvage::survey::Line;
+use crate::salvage::tombstones;
 
 const TODAY: &str = "2026-01-05";
 
@@ -65,6 +70,8 @@ fn old(stored: &v1::StoredEntry) -> Old {
         entry: stored.entry.clone().unwrap(),
         salvaged,
         then: outcome_of(stored).result,
+        refusal: stored.refused.clone(),
+        may_be_shown: false,
         request: None,
         is_behind_gap: false,
         is_unlikely: false,
@@ -109,7 +116,7 @@ fn an_imported_payment_is_a_conflict_until_it_is_booked_as_often_as_its_bank_was
             vec![refused(m(first)), booked(pay(second, "N", 4))],
             Some((Now::Conflict, "")),
         ),
-        (vec![refused(m(first))], vec![], None),
+        (vec![refused(m(first))], vec![], Some((Now::New, ""))),
         (vec![refused(m(first))], vec![refused(m(first))], None),
         (vec![refused(m(first))], vec![booked(m(first))], Some((Now::Conflict, ""))),
         (vec![refused(m(first))], vec![booked(n(first))], None),
@@ -252,7 +259,7 @@ fn judged(then: &[&v1::Entry], holders: impl Fn(&v1::Entry) -> Holders) -> Vec<O
 }
 
 #[test]
-fn a_time_out_is_repeated_only_if_its_hold_could_block_the_salvage() {
+fn a_time_out_is_repeated_unless_its_hold_is_dropped_or_times_out_by_itself() {
     let key = tercet_ledger::records::timeout_key(&content_hash(&hold()).unwrap());
     let void = of_hold(Kind::Void, Relation::Voids, v1::Entry { postings: Vec::new(), ..pay(&key, "M", 1) });
     let (held, part, payment) =
@@ -261,7 +268,7 @@ fn a_time_out_is_repeated_only_if_its_hold_could_block_the_salvage() {
     for (then, state, is_target_timing_out, expected) in [
         (vec![&held, &void, &payment], None, false, "moot skipped new"),
         (vec![&held, &part, &void], None, false, "new new new"),
-        (vec![&payment, &void], Some(State::Open), false, "new skipped"),
+        (vec![&payment, &void], Some(State::Open), false, "new new"),
         (vec![&void, &payment], Some(State::Open), false, "new new"),
         (vec![&void, &payment], Some(State::Open), true, "skipped new"),
         (vec![&part, &void, &payment], Some(State::Voided), false, "conflict skipped new"),
@@ -321,5 +328,82 @@ fn a_lost_amendment_releases_no_holds_and_overrides_no_newer_time_out() {
         assert_eq!(judge(None).offer(&old(&booked(lost.clone()))), expected);
         let again = judge(expected);
         assert!(again.is_moot || again.now == Now::Present, "{again:?}");
+    }
+}
+
+/// What `--book` does about a lost entry if the journal has `own` under its key.
+fn action_on(mut old: Old, own: Option<v1::StoredEntry>, decisions: &Decisions) -> String {
+    let own = own.map(as_refusal);
+    let attempts = Vec::from_iter(own.clone().filter(|own| own.refused.is_some()));
+    let (dates, holders) =
+        (Dates { open: TODAY.into(), ..Dates::default() }, Holders { own, attempts, ..Holders::default() });
+    let Some(verdict) = Judge::default().decide(&old, Some(&dates), &holders) else {
+        return "nothing".into();
+    };
+    let verdict = SentOut::default().review(&old, verdict);
+    if old.refusal.is_some() {
+        old.salvaged.evidence = Evidence::Refused;
+    }
+    let request = [Line { old, verdict }];
+    let action = decisions.of_request(&request).remove(0);
+    let tombstone = tombstones::due(&request[0], &action).first().and_then(Tombstone::read);
+    match (tombstone, action) {
+        (Some(tombstone), _) => tombstone.outcome,
+        (_, Action::Book(entry)) => format!("book {:.8}", entry.key),
+        (_, Action::Ask(pending)) => format!("ask {}", pending.flag),
+        (_, other) => format!("{other:?}"),
+    }
+}
+
+#[test]
+fn what_must_not_be_booked_uses_up_its_key_and_only_its_name_takes_that_back() {
+    let entry = pay("p", "M", 5);
+    let (paid, denied) = (booked(entry.clone()), refused(entry.clone()));
+    let tombstone = |fate| booked(tombstone_notes(&entry, fate, TODAY).remove(0));
+    let (left, barred) =
+        (tombstone(Fate::LeftOut), tombstone(Fate::Refused(denied.refused.as_ref().unwrap())));
+    let leave = |name: &str| Decisions {
+        leave: vec![v1::salvage_report::Left { entries: vec![name.into()], ..Default::default() }],
+        ..Decisions::default()
+    };
+    let accept = |name: &str| Decisions { accept: vec![name.into()], rebook: true, ..Decisions::default() };
+    let dropped = || Decisions { is_dropped: true, ..leave("j:*") };
+    for (then, now, decisions, expected) in [
+        (&denied, None, Decisions::default(), "LIMIT_EXCEEDED"),
+        (&denied, None, dropped(), "LIMIT_EXCEEDED"),
+        (&denied, Some(&barred), Decisions::default(), "nothing"),
+        (&paid, Some(&barred), Decisions::default(), "ask --rebook"),
+        (&paid, None, leave("j:p"), "LEFT_OUT"),
+        (&paid, Some(&left), leave("j:p"), "Leave"),
+        (&paid, Some(&left), accept("j:*"), "ask --accept"),
+        (&paid, Some(&left), accept("j:p"), "book rebooked"),
+        (&paid, Some(&paid), leave("j:p"), "ask --accept"),
+        (&paid, Some(&paid), leave("j:*"), "Present"),
+        // A second disaster has lost the tombstone.
+        (&left, None, dropped(), "book p"),
+        (&left, Some(&paid), Decisions::default(), "ask "),
+    ] {
+        assert_eq!(
+            action_on(old(then), now.cloned(), &decisions),
+            expected,
+            "{then:?}\n{now:?}\n{decisions:?}"
+        );
+    }
+}
+
+#[test]
+fn an_entry_without_a_receipt_counts_only_if_it_may_have_been_shown() {
+    let entry = pay("p", "M", 5);
+    for (then, unseen, shown) in [
+        (booked(entry.clone()), "Ignore", "ask --accept"),
+        (refused(entry), "nothing", "LIMIT_EXCEEDED"),
+        (rejection(MESSAGE, "AM05"), "Ignore", "book iso:8.20"),
+    ] {
+        let actions = [false, true].map(|may_be_shown| {
+            let mut old = Old { may_be_shown, ..old(&then) };
+            (old.salvaged.evidence, old.salvaged.seq) = (Evidence::NotAcknowledged, Some(1));
+            action_on(old, None, &Decisions::default())
+        });
+        assert_eq!(actions, [unseen, shown]);
     }
 }

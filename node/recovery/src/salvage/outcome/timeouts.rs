@@ -1,19 +1,17 @@
 //! Judges the lost entries that concern the time-out of holds: the store's own VOIDs, the holds that they ended, and amendments.
 //!
-//! The store's VOIDs are skipped, because the new history times its holds out itself. But it does not do so for inherited and salvaged
-//! holds until the salvage is finished, so a VOID is repeated where its hold could block later lost entries.
+//! Inherited and salvaged holds do not time out until the salvage is finished. Their VOIDs are repeated, or a POST could still pay them.
 //!
 //! Invariants: a hold of which anything was posted is never dropped; a hold whose time is running in the new history is never voided; no
 //! flag books a lost release of inherited holds, or a time-out that has been set anew.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use tercet_ledger::records;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
-use tercet_replica::succession::salvage::Evidence;
 
 use super::{Holders, Old, Verdict};
 use crate::salvaged::Recorded;
@@ -30,36 +28,25 @@ pub(in crate::salvage) fn sets_timeout(entry: &v1::Entry) -> bool {
     matches!(&entry.body, Some(Body::Amendment(amendment)) if amendment.hold_timeout_seconds.is_some())
 }
 
-/// The accounts and the UETR of an entry. An open hold can block another entry only if they share one of these.
-fn resources(entry: &v1::Entry) -> impl Iterator<Item = String> {
-    let uetr = entry.references.iter().map(|ids| ids.uetr.to_ascii_lowercase());
-    entry.postings.iter().map(|posting| posting.account.clone()).chain(uetr.filter(|uetr| !uetr.is_empty()))
-}
-
 /// What the lost history has done with the holds of one journal. The sets contain the keys of holds.
 #[derive(Debug, Default)]
 pub(super) struct LostHolds {
-    booked: HashSet<String>,
     posted: HashSet<String>,
     timed_out: HashSet<String>,
     /// The holds that are not booked again.
     dropped: HashSet<String>,
-    /// The old seq of the last entry that needed each of the [`resources`].
-    last_use: HashMap<String, u64>,
 }
 
 impl LostHolds {
     /// Notes an entry that the lost history has not refused.
-    pub(super) fn foresee(&mut self, Old { entry, salvaged, then, .. }: &Old) {
+    pub(super) fn foresee(&mut self, old: &Old) {
+        let entry = &old.entry;
         let target = entry.link.as_ref().map(|link| link.key.clone());
-        let has_taken_effect = *then != Recorded::Unknown && salvaged.evidence != Evidence::NotAcknowledged;
+        let has_taken_effect = old.then != Recorded::Unknown && old.may_be_known();
         match entry.kind() {
             Kind::Post => self.posted.extend(target),
             Kind::Void => self.timed_out.extend(target.filter(|_| has_taken_effect && is_timeout(entry))),
-            kind => {
-                self.booked.extend((kind == Kind::Hold).then(|| entry.key.clone()));
-                self.last_use.extend(resources(entry).map(|name| (name, salvaged.seq.unwrap_or(u64::MAX))));
-            }
+            _ => {}
         }
     }
 
@@ -83,12 +70,9 @@ impl LostHolds {
             );
             return Some(Verdict::conflict(old, why, None));
         }
-        let hold = holders.target.as_ref().and_then(|hold| hold.entry.as_ref());
-        let is_used_later = |name: String| self.last_use.get(&name).copied() > old.salvaged.seq;
-        let may_block = self.booked.contains(key) || hold.into_iter().flat_map(resources).any(is_used_later);
         let stays_open = state.is_none_or(|state| state == State::Open) && !holders.is_target_timing_out;
         let is_listed = verdict.now == Now::Present || stays_open && !verdict.is_moot;
-        (was_booked && may_block && is_listed).then_some(verdict)
+        (was_booked && is_listed).then_some(verdict)
     }
 }
 

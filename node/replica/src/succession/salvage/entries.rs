@@ -32,6 +32,7 @@ pub struct Found {
     request: Request,
     is_behind_gap: bool,
     is_unlikely: bool,
+    may_be_shown: bool,
 }
 
 /// What is known of the request that an entry came with.
@@ -165,6 +166,7 @@ impl History<'_> {
                 receipt: is_exact.then_some((stored.seq, stored.entry_hash)),
                 outcome: is_exact.then_some((stored.result, stored.booking)),
                 is_unlikely: evidence == Evidence::Possible && mark.log_index > self.likely.of(class),
+                may_be_shown: self.answered_early && mark.log_index <= self.possible.city,
                 ..Found::new(&stored.entry, at, request.clone(), !is_exact)
             });
         }
@@ -228,6 +230,12 @@ impl Found {
         self.is_unlikely
     }
 
+    /// Whether a look-up or a refusal can have shown it, even if its client has no receipt.
+    #[must_use]
+    pub const fn may_be_shown(&self) -> bool {
+        self.may_be_shown
+    }
+
     pub(super) fn new(
         view: &EntryView<'_>,
         (journal, recorded_at_us, class, evidence): (&str, i64, Class, Evidence),
@@ -246,6 +254,7 @@ impl Found {
             request,
             is_behind_gap,
             is_unlikely: false,
+            may_be_shown: false,
         }
     }
 }

@@ -1,0 +1,52 @@
+//! Uses up the key of each lost entry that must never be booked: one that was refused, a hold that timed out, and one that is left out.
+//!
+//! Invariants: a tombstone moves no money, so it waits for no decision; no key is used up that a command of Tercet still needs.
+
+use tercet_clearing::import::{Fate, tombstone_notes};
+use tercet_ledger::records::is_reserved_key;
+use tercet_proto::v1;
+use tercet_proto::v1::append_request::OnRefusal;
+use tercet_proto::v1::entry::Kind;
+
+use super::decide::{Action, name_of};
+use super::outcome::{Old, is_rejection};
+use super::survey::Line;
+use crate::control::Control;
+use crate::error::Error;
+
+/// Whether an entry can do harm if it is sent again. Ends of sessions, VOIDs and steps of clearing have keys that a repetition needs.
+pub(super) fn may_get_tombstone(entry: &v1::Entry) -> bool {
+    let kinds = [Kind::Payment, Kind::Adjustment, Kind::Reversal, Kind::Hold, Kind::Post, Kind::Account];
+    kinds.contains(&entry.kind()) && !is_reserved_key(&entry.key)
+}
+
+/// The NOTEs that are missing for a lost entry. Pure.
+pub(super) fn due(Line { old, verdict }: &Line, action: &Action) -> Vec<v1::Entry> {
+    let Some(date) = &verdict.free_on else { return Vec::new() };
+    let fate = match &old.refusal {
+        // Import answers with its NOTE even if a cut-off has refused that.
+        Some(_) if is_rejection(&old.entry) => {
+            return vec![v1::Entry { business_date: date.clone(), ..old.entry.clone() }];
+        }
+        _ if !may_get_tombstone(&old.entry) => return Vec::new(),
+        Some(refusal) => Fate::Refused(refusal),
+        None if verdict.has_timed_out => Fate::TimedOut,
+        None if *action == Action::Leave => Fate::LeftOut,
+        None => return Vec::new(),
+    };
+    tombstone_notes(&old.entry, fate, date)
+}
+
+/// Appends them. Returns false if another entry has just taken the key.
+pub(super) async fn append(client: &dyn Control, old: &Old, entries: Vec<v1::Entry>) -> Result<bool, Error> {
+    // A NOTE that a cut-off refuses uses up its key as well.
+    let request = v1::AppendRequest {
+        journal: old.salvaged.journal.clone(),
+        entries,
+        on_refusal: OnRefusal::Record.into(),
+        ..Default::default()
+    };
+    let response =
+        client.append(request).await.map_err(|cause| Error::Booking { entry: name_of(old), cause })?;
+    Ok(response.receipts.first().is_some_and(|receipt| receipt.seq > 0))
+}
