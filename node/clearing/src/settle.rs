@@ -63,6 +63,7 @@ pub use self::order::{AfterRestore, Decisions, Done, Order};
 pub use self::outline::outline;
 pub use self::plan::Nets;
 pub use self::prepare::prepare;
+pub use self::record::prepared_again;
 pub use self::reissue::{ReissueOrder, Reissued, reissue};
 pub use self::repay::{Repaid, RepayOrder, repay};
 pub use self::sources::{Debtor, LargestDebtors};

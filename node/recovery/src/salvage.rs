@@ -13,7 +13,7 @@
 //! | `list` | reports the entries, and books none |
 //! | `decide`, `book`, `tally`, `close` | what needs a decision (pure), the appends, their result, and the report to the cluster |
 //! | `tombstones` | uses up the keys of entries that must never be booked |
-//! | `repeat` | the commands for lost settlements and seals |
+//! | `repeat` | when a lost step of clearing is repeated, and what a person does otherwise |
 //!
 //! [`tercet_replica::succession::salvage`] finds the entries in their logs.
 //!

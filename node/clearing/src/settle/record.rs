@@ -19,6 +19,7 @@ use super::plan::{Leg, Nets, Subject, Which};
 use super::suspect::Suspect;
 use super::waterfall::{Part, Shortfall};
 use crate::failure::{Failure, FailureKind};
+use crate::records::is_reserved_key;
 
 /// What the first prepare has fixed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +99,19 @@ impl Terms {
     pub(super) fn value_date<'a>(&'a self, session: &'a v1::Session) -> &'a str {
         self.value_date.as_deref().unwrap_or(&session.business_date)
     }
+}
+
+/// A lost PREPARED, with terms by which its instructions keep their time and so their bytes. A program's own entry stays as it is.
+#[must_use]
+pub fn prepared_again(lost: &v1::Entry, recorded_at_us: i64) -> v1::Entry {
+    let terms = match serde_json::from_slice(&lost.payload) {
+        _ if !is_reserved_key(&lost.key) => None,
+        Ok(TermsPayload { settle }) => Some(settle),
+        Err(_) => lost.payload.is_empty().then(Terms::default),
+    };
+    let dated = terms.map(|terms| Terms { created_us: terms.created_us.or(Some(recorded_at_us)), ..terms });
+    let dated = dated.and_then(|settle| payload(&TermsPayload { settle }).ok());
+    v1::Entry { payload: dated.unwrap_or_else(|| lost.payload.clone()), ..lost.clone() }
 }
 
 impl Step {

@@ -1,7 +1,8 @@
 //! Books the lost entries of one epoch that need no decision, request by request.
 //!
-//! Invariants: every request is all or nothing, so a refusal uses up no key; a session or date is not ended before its lost entries are
-//! decided; the decisions about a conversion are booked last and together, because the leader acts on them at once; the result comes from a pass that has booked nothing, and so from what the cluster holds.
+//! Invariants: every request is all or nothing, so a refusal uses up no key; no session or date is ended, and no step of clearing
+//! is taken, before the earlier entries of its journal are decided;
+//! the decisions about a conversion are booked last and together, because the leader acts on them at once; the result comes from a pass that has booked nothing, and so from what the cluster holds.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -17,7 +18,7 @@ use tercet_replica::succession::salvage::{Evidence, History};
 use super::decide::{Action, Decisions, ask, name_of};
 use super::outcome::{Judge, all_rules, is_rejection, sets_timeout};
 use super::output::Output;
-use super::repeat::is_repeated;
+use super::repeat::{by_hand, has_same_positions, is_step, settlement_of};
 use super::survey::{Line, survey};
 use super::tally::{LeftOut, Tally};
 use super::tombstones;
@@ -35,6 +36,7 @@ pub(super) struct Missing {
 /// One pass over the lost entries.
 struct Pass<'a> {
     client: &'a dyn Control,
+    groups: &'a [History<'a>],
     decisions: &'a Decisions,
     output: &'a dyn Output,
     tally: Tally,
@@ -42,6 +44,8 @@ struct Pass<'a> {
     incomplete: HashSet<String>,
     /// The journals in which the end of a session or date is not booked. Later entries would land in the wrong session.
     halted: HashSet<String>,
+    /// The journals, sessions and currencies of which a step is left out.
+    broken: HashSet<(String, u32, String)>,
     /// The journals in which an amendment is not decided, and what it is. Later holds might never time out, or later limits replace others.
     unamended: HashMap<String, &'static str>,
     /// The decisions about conversions that are put off, by journal. None: they are not put off.
@@ -80,6 +84,11 @@ impl Pass<'_> {
             put_off.entry(name).or_default().extend(decisions);
             return Ok(());
         }
+        let is_step = request.iter().all(|line| is_step(&line.old.entry));
+        let is_early =
+            self.halted.contains(&name) || (ends_session || is_step) && self.incomplete.contains(&name);
+        let settlement = request.iter().find_map(|line| settlement_of(&line.old.entry));
+        let settlement = settlement.map(|(session, currency)| (name.clone(), session, currency.to_owned()));
         let is_due = |action: &Action| matches!(action, Action::Book(_));
         if let Some(at) = actions.iter().position(is_due) {
             let has_sessions = journal.is_some_and(|journal| journal.days() == v1::DaysRule::Sessions);
@@ -87,14 +96,16 @@ impl Pass<'_> {
             let obstacle = if request.iter().all(|line| is_rejection(&line.old.entry)) {
                 // It waits for nothing: until it is back, an import can book its transaction.
                 self.append(&request, &actions, false).await?
-            } else if self.halted.contains(&name) || ends_session && self.incomplete.contains(&name) {
-                Some((
-                    at,
-                    Action::Wait("the entries of an earlier session have to be decided first".to_owned()),
-                ))
+            } else if is_early {
+                Some((at, Action::Wait("earlier entries of its journal have to be decided first".to_owned())))
             } else if let Some(what) = self.unamended.get(&name) {
                 Some((at, Action::Wait(format!("{what} has to be decided first"))))
+            } else if let Some(settlement) = settlement.as_ref().filter(|_| is_step)
+                && let Some(obstacle) = self.obstacle_of_step(settlement).await?
+            {
+                Some((at, Action::Ask(by_hand(&name, &request[at].old.entry, obstacle))))
             } else if has_sessions
+                && !is_step
                 && let Some(moved) = self.changed_settlement(&request, &actions, judge).await?
             {
                 let why = "it would be booked in another session, and instructions may have been sent for one of the two";
@@ -112,6 +123,7 @@ impl Pass<'_> {
                 };
             }
         }
+        self.broken.extend(settlement.filter(|_| actions.contains(&Action::Leave)));
         let entries = request.len();
         for (mut line, action) in request.into_iter().zip(actions) {
             self.tally.present += u64::from(action == Action::Present);
@@ -120,10 +132,7 @@ impl Pass<'_> {
                 recorded_at_us: Some(line.old.recorded_at_us),
             }));
             let (list, pending) = match action {
-                // Its session cannot be closed yet.
-                Action::Ask(pending) if is_repeated(&line.old.entry) && self.halted.contains(&name) => {
-                    (&mut self.tally.waiting, pending)
-                }
+                Action::Ask(pending) if is_step && is_early => (&mut self.tally.waiting, pending),
                 Action::Ask(pending) => (&mut self.tally.undecided, pending),
                 Action::Wait(why) => (
                     &mut self.tally.waiting,
@@ -131,22 +140,34 @@ impl Pass<'_> {
                 ),
                 _ => continue,
             };
-            if !is_repeated(&line.old.entry) {
-                self.incomplete.insert(name.clone());
-                self.halted.extend(ends_session.then(|| name.clone()));
-                if sets_timeout(&line.old.entry) {
-                    self.unamended.insert(name.clone(), "an earlier change of the time-out");
-                } else if all_rules(&line.old.entry).is_some()
-                    && journal.is_some_and(|it| it.all_rules_from == 0)
-                {
-                    self.unamended.insert(name.clone(), "the conversion of its journal");
-                }
-                line.withhold(&pending.why);
-                self.tally.lines.push(line.written(entries)?.1);
+            self.incomplete.insert(name.clone());
+            self.halted.extend(ends_session.then(|| name.clone()));
+            if sets_timeout(&line.old.entry) {
+                self.unamended.insert(name.clone(), "an earlier change of the time-out");
+            } else if all_rules(&line.old.entry).is_some() && journal.is_some_and(|it| it.all_rules_from == 0)
+            {
+                self.unamended.insert(name.clone(), "the conversion of its journal");
             }
+            line.withhold(&pending.why);
+            self.tally.lines.push(line.written(entries)?.1);
             list.push(pending);
         }
         Ok(())
+    }
+
+    /// Why the next step of a settlement cannot be repeated as it was.
+    async fn obstacle_of_step(
+        &self,
+        settlement: &(String, u32, String),
+    ) -> Result<Option<&'static str>, Error> {
+        let (journal, session, currency) = settlement;
+        Ok(match has_same_positions(self.client, self.groups, journal, (*session, currency)).await? {
+            None => Some("the positions that its session had are unknown"),
+            Some(false) => Some("its session has other positions now, or is not closed"),
+            Some(true) => {
+                self.broken.contains(settlement).then_some("an earlier step of its settlement is left out")
+            }
+        })
     }
 
     /// The position of an entry that would be settled twice or never in the open session.
@@ -196,7 +217,7 @@ impl Pass<'_> {
         };
         // The lost history has taken this step, and the entries before it are decided. Otherwise the recovery could never end.
         let overrides = Overrides::vouching(
-            &[Doubt::OpenRecovery, Doubt::SkippedDays, Doubt::FutureDate],
+            &[Doubt::OpenRecovery, Doubt::SkippedDays, Doubt::FutureDate, Doubt::Restored, Doubt::ValueDate],
             "salvage repeats this step of the lost history",
         );
         let client = self.client;
@@ -219,11 +240,12 @@ impl Pass<'_> {
             Err(cause) => return Err(Error::Booking { entry: name_of(&request[positions[0]].old), cause }),
         };
         let at = *refusal.entry().and_then(|number| positions.get(number)).unwrap_or(&positions[0]);
-        let why = format!(
-            "the journal refuses it: {}. Remove the cause, and repeat the command",
-            self.output.describe(&refusal)
-        );
-        Ok(Some((at, ask(&request[at].old, &why, ""))))
+        let (old, why) =
+            (&request[at].old, format!("the journal refuses it: {}", self.output.describe(&refusal)));
+        if is_step(&old.entry) {
+            return Ok(Some((at, Action::Ask(by_hand(&first.journal, &old.entry, &why)))));
+        }
+        Ok(Some((at, ask(old, &format!("{why}. Remove the cause, and repeat the command"), ""))))
     }
 }
 
@@ -284,11 +306,13 @@ pub(super) async fn book(
     loop {
         let mut pass = Pass {
             client,
+            groups,
             decisions,
             output,
             tally: Tally::default(),
             incomplete: HashSet::new(),
             halted: HashSet::new(),
+            broken: HashSet::new(),
             unamended: HashMap::new(),
             put_off: puts_off.then(BTreeMap::new),
         };

@@ -12,8 +12,8 @@ use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Left;
 use tercet_replica::succession::salvage::Evidence;
 
-use super::outcome::{Old, is_rejection, is_timeout, transaction_of};
-use super::repeat::{Repeats, is_repeated};
+use super::outcome::{Old, Verdict, is_rejection, is_timeout, transaction_of};
+use super::repeat::{by_hand, entry_for, is_repeated, is_step, settlement_of};
 use super::survey::Line;
 use crate::salvaged::Recorded;
 use crate::salvaged::explain::explain;
@@ -31,6 +31,8 @@ pub(super) fn was_passed_over(pending: &v1::salvage_report::Pending) -> bool {
 /// Why an entry behind the target of a restore is not booked by itself.
 pub(super) const AFTER_TARGET: &str =
     "the restore has dropped it on purpose, and it may be one of the wrong entries";
+
+const HELD_BACK: &str = "a later history has it, too, and there it is undecided or left out";
 
 const BOOKED_AGAIN: &str = "it is to be left out, but it has been booked again. Undo it with `tercet reverse` or `tercet hold void`, unless it is owed";
 
@@ -112,6 +114,9 @@ impl Decisions {
     /// One action for each line.
     pub(super) fn of_request(&self, request: &[Line]) -> Vec<Action> {
         let mut actions: Vec<Action> = request.iter().map(|line| self.of_line(line)).collect();
+        if request.iter().all(|line| is_step(&line.old.entry)) {
+            return as_one_step(request, actions);
+        }
         let first = |wanted: fn(&Action) -> bool| {
             actions.iter().position(wanted).map(|at| quote(&request[at].old.entry.key).to_string())
         };
@@ -141,8 +146,7 @@ impl Decisions {
             }
             _ => {}
         }
-        // The commands give a repeated settlement or seal its old key.
-        let is_present = verdict.now == Now::Present || is_repeated(&old.entry) && verdict.now_seq.is_some();
+        let is_present = verdict.now == Now::Present;
         let is_named = self.accept.contains(&name_of(old));
         if verdict.is_moot || is_present && verdict.why.is_none() {
             let is_back = verdict.is_in_force && !is_named && self.leaves_by_name(old);
@@ -173,19 +177,8 @@ impl Decisions {
         if let Some(why) = verdict.why.as_ref().filter(|_| is_present) {
             return ask(old, why, "");
         }
-        let mut repeats = Repeats::default();
-        repeats.add(&old.salvaged.journal, &old.entry);
-        if let Some(repeat) = repeats.iter().next() {
-            let (why, command) = (
-                verdict.why.iter().fold(repeat.advice.clone(), |advice, why| format!("{advice}; {why}")),
-                repeat.command.clone(),
-            );
-            return Action::Ask(v1::salvage_report::Pending {
-                entry: name_of(old),
-                why,
-                command,
-                flag: String::new(),
-            });
+        if is_step(&old.entry) {
+            return self.of_step(old, verdict);
         }
         let why = match (&verdict.why, &verdict.outcomes, verdict.now) {
             (Some(why), ..) => why.clone(),
@@ -217,17 +210,8 @@ impl Decisions {
             _ => return ask(old, &why, ""),
         };
         match flag {
-            _ if old.salvaged.had_conditions && tercet_ledger::records::is_reserved_key(&old.entry.key) => {
-                ask(
-                    old,
-                    "it is a step of a settlement: repeat its `tercet settle` command, and send no instruction twice",
-                    "",
-                )
-            }
             _ if is_accepted => Action::Book(Box::new(entry.clone())),
-            _ if self.held_back.contains(&(old.salvaged.journal.clone(), transaction_of(&old.entry.key))) => {
-                ask(old, "a later history has it, too, and there it is undecided or left out", "--accept")
-            }
+            _ if self.is_held_back(old) => ask(old, HELD_BACK, "--accept"),
             _ if old.salvaged.had_conditions => ask(
                 old,
                 "its request had conditions about the lost history, so its sender has to decide again",
@@ -241,6 +225,46 @@ impl Decisions {
             None => Action::Book(Box::new(entry.clone())),
         }
     }
+
+    fn is_held_back(&self, old: &Old) -> bool {
+        self.held_back.contains(&(old.salvaged.journal.clone(), transaction_of(&old.entry.key)))
+    }
+
+    /// Of a missing entry of a step of clearing. The positions are compared when its turn has come.
+    fn of_step(&self, old: &Old, verdict: &Verdict) -> Action {
+        let by_hand = |obstacle| Action::Ask(by_hand(&old.salvaged.journal, &old.entry, obstacle));
+        let entry = match verdict.offer(old) {
+            _ if old.then == Recorded::Unknown => return by_hand("nobody can tell whether it was booked"),
+            Some(entry) if entry.key == old.entry.key && verdict.free_on.is_some() => entry,
+            _ if verdict.now == Now::NoJournal => return by_hand("its journal does not exist"),
+            _ => return by_hand("another entry has its key"),
+        };
+        match &verdict.why {
+            Some(why) if is_repeated(&entry) => by_hand(why),
+            Some(why) if !self.accepts(old) => ask(old, why, "--accept"),
+            _ if self.is_held_back(old) && !self.accepts(old) => ask(old, HELD_BACK, "--accept"),
+            _ if is_repeated(&entry) => Action::Book(Box::new(entry_for(old))),
+            _ => Action::Book(Box::new(entry)),
+        }
+    }
+}
+
+/// The entries of a step are booked, left out or asked about together. A cover that was taken again is there if its record is.
+fn as_one_step(request: &[Line], mut actions: Vec<Action>) -> Vec<Action> {
+    let is_record = |line: &Line| !is_repeated(&line.old.entry) && settlement_of(&line.old.entry).is_some();
+    let is_there = request.iter().zip(&actions).any(|(line, it)| is_record(line) && *it == Action::Present);
+    let is_left = actions.contains(&Action::Leave);
+    let asked = actions.iter().position(|action| matches!(action, Action::Ask(_)));
+    for (at, action) in actions.iter_mut().enumerate().filter(|(_, action)| **action != Action::Present) {
+        if is_there {
+            *action = Action::Present;
+        } else if is_left {
+            *action = Action::Leave;
+        } else if let Some(asked) = asked.filter(|asked| *asked != at) {
+            *action = Action::Wait(format!("it is one step with {}", quote(&request[asked].old.entry.key)));
+        }
+    }
+    actions
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tercet_replica::succession::salvage::Evidence;
 use tercet_storage::mutants::Mutant;
 
 use super::outcome::{Old, Verdict, is_rejection};
-use super::repeat::is_repeated;
+use super::repeat::is_step;
 use crate::salvaged::Recorded;
 use crate::salvaged::now::Now;
 
@@ -33,7 +33,7 @@ impl SentOut {
     /// Takes in any lost entry. The evidence of a record does not matter, because `--anyway` sends files without a receipt for it.
     pub(super) fn foresee(&mut self, old: &Old) {
         let is_record =
-            is_repeated(&old.entry) || old.entry.kind() == Kind::Note && is_delivery_key(&old.entry.key);
+            is_step(&old.entry) || old.entry.kind() == Kind::Note && is_delivery_key(&old.entry.key);
         if let Some(seq) = booked_seq(old).filter(|_| is_record) {
             let last = self.0.entry(old.salvaged.journal.clone()).or_default();
             *last = seq.max(*last);
@@ -45,14 +45,14 @@ impl SentOut {
         let last = self.0.get(&old.salvaged.journal);
         let is_sent = (old.salvaged.evidence == Evidence::NotAcknowledged || old.is_unlikely)
             && !Mutant::SentOutPassedOver.is_planted()
-            && old.entry.kind() != Kind::Note
+            && (old.entry.kind() != Kind::Note || is_step(&old.entry))
             && booked_seq(old).zip(last).is_some_and(|(seq, last)| seq <= *last);
         let is_shown = old.salvaged.evidence == Evidence::NotAcknowledged
             && old.may_be_shown
             && booked_seq(old).is_some()
             && (old.entry.kind() != Kind::Note || is_rejection(&old.entry));
         verdict.was_sent_out = is_sent || is_shown;
-        if verdict.was_sent_out && verdict.now != Now::Present && !is_repeated(&old.entry) {
+        if verdict.was_sent_out && verdict.now != Now::Present && !is_step(&old.entry) {
             let how = if is_sent { WHY } else { SHOWN };
             verdict.why = Some(verdict.why.map_or(how.to_owned(), |why| format!("{how}; {why}")));
         }

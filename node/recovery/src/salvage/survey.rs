@@ -1,10 +1,7 @@
 //! Judges the lost entries of one epoch against the cluster, and hands them on request by request.
 
-use std::collections::BTreeSet;
-
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_base::hex::encode as hex;
-use tercet_clearing::Journals;
 use tercet_clearing::text::utc;
 use tercet_ledger::records::{is_delivery_key, is_salvaged_hold_key};
 use tercet_proto::json::{ENTRY, to_json};
@@ -14,6 +11,7 @@ use tercet_replica::succession::salvage::{Evidence, Found, History, SalvageError
 
 use super::outcome::{Judge, Old, Verdict};
 use super::present::{LOOKUPS, Present, ensure_shown};
+use super::repeat::has_same_positions;
 use super::sent::SentOut;
 use crate::control::Control;
 use crate::error::Error;
@@ -95,8 +93,9 @@ pub(super) async fn survey(
         if let Some(Body::Settlement(lost)) =
             old.entry.body.as_ref().filter(|_| holders.own.as_ref().is_some_and(|own| own.refused.is_none()))
         {
+            let settlement = (lost.session, lost.currency.as_str());
             holders.has_other_positions |=
-                differs_in_positions(client, groups, &old.salvaged.journal, lost).await?;
+                has_same_positions(client, groups, &old.salvaged.journal, settlement).await? == Some(false);
         }
         Ok::<_, Error>((old, holders))
     };
@@ -134,34 +133,6 @@ pub(super) async fn survey(
         Some(journal) => take(request, journal, &judge).await,
         None => Ok(()),
     }
-}
-
-/// Whether a settlement that has been repeated moves other amounts than the lost one.
-async fn differs_in_positions(
-    client: &dyn Journals,
-    groups: &[History<'_>],
-    journal: &str,
-    lost: &v1::Settlement,
-) -> Result<bool, Error> {
-    let Some(group) =
-        groups.iter().find(|group| group.is_exact() && group.ledger().journal(journal).is_some())
-    else {
-        return Ok(false);
-    };
-    let Some(then) = group.ledger().session(journal, lost.session).map_err(Error::other)? else {
-        return Ok(false);
-    };
-    let then = then.positions.iter().filter(|row| row.currency == lost.currency.as_bytes());
-    let then: BTreeSet<_> =
-        then.map(|row| (row.participant.to_string(), row.totals.balance().to_string())).collect();
-    let now = client
-        .positions(journal, lost.session)
-        .await?
-        .positions
-        .into_iter()
-        .filter(|row| row.currency == lost.currency);
-    let now: BTreeSet<_> = now.map(|row| (row.participant, row.position)).collect();
-    Ok(then.symmetric_difference(&now).any(|(_, position)| position != "0"))
 }
 
 fn is_same_request(one: &Old, next: &Old) -> bool {

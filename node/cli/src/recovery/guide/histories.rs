@@ -263,7 +263,15 @@ fn decisions(
     ];
     if let Some(arguments) = first.command.strip_prefix("tercet ") {
         let repeat = Step::run(format!("{}.", first.why), shell.tercet(arguments)).decision().or(leave);
-        return vec![repeat, Step::run("Salvage again.", salvage(""))];
+        let (stem, reason) =
+            (format!("repeat-{}", first.entry.replace("_cluster:", "")), "repeats a lost change");
+        let mut steps = match first.entry.strip_prefix("_cluster:").and_then(|name| name.split('-').next()) {
+            Some("access") => shell.approved(|counts| counts.access, &stem, reason, repeat),
+            Some("policy") => shell.approved(|counts| counts.policy, &stem, reason, repeat),
+            _ => vec![repeat],
+        };
+        steps.push(Step::run("Salvage again.", salvage("")));
+        return steps;
     }
     let (why, more) = match first.flag.as_str() {
         "--rebook" => (

@@ -161,7 +161,7 @@ impl Holders {
 
 impl Verdict {
     /// The entry that would be booked for it, with or without a flag.
-    pub(super) fn offer(&self, old: &Old) -> Option<v1::Entry> {
+    pub(in crate::salvage) fn offer(&self, old: &Old) -> Option<v1::Entry> {
         self.doubtful
             .clone()
             .or_else(|| self.rebook.clone())
@@ -190,7 +190,10 @@ impl Judge {
         let entry = &old.entry;
         if matches!(entry.body, Some(Body::Settlement(_) | Body::DaySeal(_))) {
             let why = "its session holds other payments now, so the instructions differ from those that were sent. Have the difference transferred";
-            return Verdict { why: holders.has_other_positions.then(|| why.to_owned()), ..verdict };
+            let is_there =
+                holders.booked().and_then(|it| it.entry.as_ref()).is_some_and(|it| it.kind == entry.kind);
+            let now = if is_there { Now::Present } else { verdict.now };
+            return Verdict { now, why: holders.has_other_positions.then(|| why.to_owned()), ..verdict };
         }
         if holders.is_unreadable {
             return Verdict::doubt(
