@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `files`, `complete`, `input` | which files are read, whether they are whole, and what they hold |
 //! | `check` | shows that, without a cluster |
+//! | `contents` | which entries came from a file |
 //! | `doubts` | what holds a file back, and its waivers |
 //! | `route` | who pays whom, and what is never booked |
 //! | `books`, `calendar` | the journal and its dates |
@@ -34,6 +35,7 @@ mod causes;
 mod check;
 mod columns;
 mod complete;
+mod contents;
 mod definitions;
 mod details;
 mod doubts;
@@ -71,6 +73,7 @@ use tercet_proto::text::quote;
 use self::answers::Answers;
 use self::books::Books;
 pub use self::check::{CheckedPart, Refusals};
+pub use self::contents::Contents;
 pub(crate) use self::definitions::definition_key;
 use self::files::InputFile;
 use self::input::{Part, Rules};

@@ -20,6 +20,8 @@ pub enum Error {
     HiddenJournal(String),
     #[error("no lost entry is named {0:?}")]
     UnknownEntry(String),
+    #[error("several lost histories have the seqs {0:?}")]
+    AmbiguousSeqs(String),
     #[error("there is no {0:?}")]
     UnknownHistory(String),
     #[error(

@@ -3,6 +3,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `order`, `output` | what a salvage is told, and what it tells |
+//! | `selection` | names entries by their seqs or their file |
 //! | `sources`, `forks`, `parting` | sort the logs by epoch and branch, replay them, and find where the cluster parts from them |
 //! | `coverage` | says whether the logs can lack entries, and what that verdict rests on |
 //! | `changes` | compares lost changes of settings with the cluster |
@@ -32,6 +33,7 @@ mod output;
 mod parting;
 mod present;
 mod repeat;
+mod selection;
 mod sent;
 mod sources;
 mod survey;
@@ -52,6 +54,7 @@ pub use self::order::{Order, Scope};
 pub use self::output::{Event, Output};
 use self::present::Present;
 pub use self::present::ensure_shown;
+pub use self::selection::Selection;
 use self::sources::{Branch, by_branch, left_out, takeovers};
 pub use self::sources::{Directory, Gap, Origin, Replayed, Resumed, Source, Sources};
 pub use self::tally::Tally;
@@ -186,7 +189,14 @@ impl<'a> Salvage<'a> {
         let chosen = self.chosen.clone();
         self.with_replayed(sources, async |branches, coverages| {
             branches.iter().try_for_each(|branch| output.tell(Event::Replayed(branch)))?;
-            close::Run { client, order, all, branches, coverages, unreadable }.book_all(&chosen, output).await
+            let mut selected = Vec::new();
+            for selection in order.leave_selected.iter().filter(|_| !chosen.is_empty()) {
+                let of_chosen = branches.iter().filter(|branch| chosen.contains(&branch.source.owner));
+                selected.extend(selection.resolve(of_chosen)?);
+            }
+            close::Run { client, order, all, branches, coverages, unreadable, selected: &selected }
+                .book_all(&chosen, output)
+                .await
         })
         .await
     }
@@ -197,7 +207,7 @@ impl<'a> Salvage<'a> {
         let Self { client, order, all, .. } = *self;
         let chosen = self.chosen.clone();
         self.with_replayed(sources, async |branches, coverages| {
-            let run = close::Run { client, order, all, branches, coverages, unreadable: &[] };
+            let run = close::Run { client, order, all, branches, coverages, unreadable: &[], selected: &[] };
             let mut count = 0;
             for owner in chosen {
                 count += run.overlooked(owner).await?.iter().filter(|entry| !entry.is_unlikely).count();

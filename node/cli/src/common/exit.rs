@@ -218,9 +218,12 @@ impl From<RecoveryError> for Failure {
             RecoveryError::HiddenJournal(_) | RecoveryError::NothingAbandoned => {
                 Self::new(Exit::Refused, error.to_string())
             }
-            RecoveryError::UnknownEntry(_) => {
-                Self::input(format!("{error}; write JOURNAL:KEY. Nothing was booked"))
-            }
+            RecoveryError::UnknownEntry(_) => Self::input(format!(
+                "{error}; write JOURNAL:KEY, or for --leave also JOURNAL#FIRST-LAST or a file that was imported. Nothing was booked"
+            )),
+            RecoveryError::AmbiguousSeqs(_) => Self::input(format!(
+                "{error}; name one with --history, or write JOURNAL:KEY. Nothing was booked"
+            )),
             RecoveryError::UnknownHistory(_) => {
                 Self::input(format!("--history: {error}; `tercet recovery status` lists them"))
             }

@@ -24,10 +24,11 @@ mod summary;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tercet_clearing::import::Contents;
 use tercet_proto::client::Client;
 use tercet_proto::v1::Consistency;
 use tercet_recovery::abandoned::{self, Abandoned};
-use tercet_recovery::salvage::{Order, Salvage, Scope, ensure_shown};
+use tercet_recovery::salvage::{Order, Salvage, Scope, Selection, ensure_shown};
 
 pub(super) use self::given::Given;
 use self::opened::Opened;
@@ -49,6 +50,7 @@ use crate::recovery::folders::{Unread, data_dirs_in, search};
 Examples:
   tercet salvage salvage/ --book --endpoint c1:7201
   tercet salvage salvage/ --book --rebook --leave interbank:pay-17 --reason 'paid again as pay-90' --endpoint c1:7201
+  tercet salvage salvage/ --book --after-target --leave inbox/wrong.xml --reason 'a test file' --endpoint c1:7201
   tercet salvage --from s3://bank/ledger --key-file backup.key --endpoint c1:7201 > lost.ndjson
   tercet salvage salvage/ --receipts receipts.ndjson --endpoint c1:7201 > lost.ndjson
 
@@ -85,8 +87,10 @@ pub(crate) struct SalvageArgs {
     /// Books this entry in spite of the doubt that salvage has named. KEY may end with *; may be given several times
     #[arg(long, value_name = "JOURNAL:KEY", requires = "book")]
     accept: Vec<String>,
-    /// Leaves this entry, or this lost change to the cluster, as it is now, and records that decision. KEY may end with *; may be given several times
-    #[arg(long, value_name = "JOURNAL:KEY", requires_all = ["book", "reason"])]
+    /// Leaves entries out, uses up their keys, and records that decision: JOURNAL:KEY, whose KEY may end with *; JOURNAL#SEQ or
+    /// JOURNAL#FIRST-LAST, with the seqs of the lost history; the path of a file that was imported; or a lost change to the cluster. May be
+    /// given several times
+    #[arg(long, value_name = "ENTRIES", requires_all = ["book", "reason"])]
     leave: Vec<String>,
     /// With --leave: why
     #[arg(long, value_name = "TEXT", requires = "leave", value_parser = parse_reason)]
@@ -219,18 +223,40 @@ async fn order_of(client: &Client, args: &SalvageArgs, all: &[Abandoned]) -> Res
         (None, Some(path)) => Scope::Through(certified(client, path, all).await?),
         (None, None) => Scope::All,
     };
+    let (mut leave, mut leave_selected) = (Vec::new(), Vec::new());
+    for text in &args.leave {
+        match selection(text)? {
+            Some(selection) => leave_selected.push(selection),
+            None => leave.push(text.clone()),
+        }
+    }
     Ok(Order {
         scope,
         book: args.book,
         rebook: args.rebook,
         accept: args.accept.clone(),
-        leave: args.leave.clone(),
+        leave,
+        leave_selected,
         reason: args.reason.clone().unwrap_or_default(),
         after_target: args.after_target,
         is_final: args.is_final,
         operator: login_name(),
         has_backup: !args.from.is_empty(),
     })
+}
+
+/// The entries that a value of `--leave` selects. None: it names them by their keys.
+fn selection(text: &str) -> Result<Option<Selection>, Failure> {
+    if !Path::new(text).is_file() {
+        return Ok(Selection::seqs(text));
+    }
+    let contents = Contents::read(Path::new(text)).map_err(|failure| {
+        Failure::input(format!(
+            "--leave: {}. Name its entries as JOURNAL#FIRST-LAST instead",
+            failure.message
+        ))
+    })?;
+    Ok(Some(Selection::File(text.to_owned(), contents)))
 }
 
 /// The position of the history that a certificate's takeover has abandoned.

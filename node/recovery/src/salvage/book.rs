@@ -15,8 +15,8 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::salvage_report::Pending;
 use tercet_replica::succession::salvage::{Evidence, History};
 
-use super::decide::{Action, Decisions, ask, name_of};
-use super::outcome::{Judge, all_rules, is_rejection, sets_timeout};
+use super::decide::{Action, Decisions, ask};
+use super::outcome::{Judge, all_rules, is_rejection, name_of, sets_timeout};
 use super::output::Output;
 use super::repeat::{by_hand, has_same_positions, is_step, settlement_of};
 use super::survey::{Line, survey};
@@ -129,6 +129,7 @@ impl Pass<'_> {
             self.tally.present += u64::from(action == Action::Present);
             self.tally.left.extend((action == Action::Leave).then(|| LeftOut {
                 name: name_of(&line.old),
+                seq: line.old.salvaged.seq,
                 recorded_at_us: Some(line.old.recorded_at_us),
             }));
             let (list, pending) = match action {

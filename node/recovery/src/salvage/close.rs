@@ -17,8 +17,9 @@ use tercet_replica::succession::salvage::Evidence;
 use super::book::{Missing, book, missing};
 use super::changes::{CLUSTER, Change, lost_changes};
 use super::coverage::Coverage;
-use super::decide::{Decisions, covers, matches, name_of, transaction_named, was_passed_over};
+use super::decide::{Decisions, covers, matches, transaction_named, was_passed_over};
 use super::order::Order;
+use super::outcome::name_of;
 use super::output::{Event, Output};
 use super::sources::{Replayed, left_out, lost_records};
 use super::survey::lost_entries;
@@ -46,6 +47,8 @@ pub(super) struct Run<'a> {
     pub(super) coverages: &'a [Coverage],
     /// The directories whose logs could not be read, each with its history.
     pub(super) unreadable: &'a [(usize, String)],
+    /// What the order leaves out by seqs or by files.
+    pub(super) selected: &'a [Left],
 }
 
 impl<'a> Run<'a> {
@@ -149,7 +152,9 @@ impl<'a> Run<'a> {
             accept: self.order.accept.clone(),
             leave: recorded
                 .chain([Left { entries: self.order.leave.clone(), ..Default::default() }])
+                .chain(self.selected.iter().cloned())
                 .collect(),
+            selected: self.selected.to_vec(),
             is_dropped: self.all[branch.source.owner].has_target() && !self.order.after_target,
             ..Default::default()
         }
@@ -257,7 +262,7 @@ impl<'a> Run<'a> {
         for change in self.changes(owner).filter(|_| self.all[owner].is_tracked) {
             match change.pending(self.client).await? {
                 Some(pending) if leave().any(|pattern| names_change(pattern, &pending.entry)) => {
-                    tally.left.push(LeftOut { name: pending.entry, recorded_at_us: None })
+                    tally.left.push(LeftOut { name: pending.entry, seq: None, recorded_at_us: None })
                 }
                 Some(pending) if !tally.undecided.contains(&pending) => {
                     undecided.push(change);
@@ -305,7 +310,7 @@ impl<'a> Run<'a> {
     /// The report with this run's counts and decisions.
     fn report_after(&self, owner: usize, tally: &Tally) -> v1::SalvageReport {
         let mut report = self.report_of(owner);
-        report.left.push(new_decision(self.order, &report.left, &tally.left));
+        report.left.extend(new_decisions(self.order, self.selected, &report.left, &tally.left));
         report.left.retain(|left| !left.entries.is_empty());
         report.present = tally.present;
         report.pending = (tally.undecided.len() + tally.waiting.len()) as u64;
@@ -343,16 +348,22 @@ impl<'a> Run<'a> {
 }
 
 /// What an order has left out beyond the `earlier` decisions.
-fn new_decision(order: &Order, earlier: &[Left], left_out: &[LeftOut]) -> Left {
-    let is_about = |left: &Left, LeftOut { name, recorded_at_us }: &LeftOut| match recorded_at_us {
-        Some(at_us) => covers(left, name, *at_us),
+fn new_decisions(order: &Order, selected: &[Left], earlier: &[Left], left_out: &[LeftOut]) -> Vec<Left> {
+    let is_about = |left: &Left, LeftOut { name, seq, recorded_at_us }: &LeftOut| match recorded_at_us {
+        Some(at_us) => covers(left, name, *seq, *at_us),
         None => left.entries.iter().any(|pattern| names_change(pattern, name)),
     };
     let mut decision =
         Left { entries: order.leave.clone(), reason: order.reason.clone(), ..Default::default() };
-    let is_new = |one: &&LeftOut| is_about(&decision, one) && !earlier.iter().any(|left| is_about(left, one));
+    let is_new = |one: &&LeftOut| {
+        selected.iter().chain([&decision]).any(|left| is_about(left, one))
+            && !earlier.iter().any(|left| is_about(left, one))
+    };
     let mut decided: Vec<&LeftOut> = left_out.iter().filter(is_new).collect();
+    let mut by_seqs = Vec::new();
     if decided.len() > NAMED_MAX {
+        let used = selected.iter().filter(|left| decided.iter().any(|one| is_about(left, one)));
+        by_seqs.extend(used.map(|left| Left { reason: order.reason.clone(), ..left.clone() }));
         let times = || decided.iter().filter_map(|one| one.recorded_at_us);
         decision.from_us = times().min().unwrap_or_default();
         decision.through_us = times().max().unwrap_or_default();
@@ -362,7 +373,7 @@ fn new_decision(order: &Order, earlier: &[Left], left_out: &[LeftOut]) -> Left {
         decision.entries.clear();
     }
     decision.entries.extend(decided.iter().map(|one| one.name.clone()));
-    decision
+    by_seqs.into_iter().chain([decision]).collect()
 }
 
 /// A pattern for all entries does not extend to changes of the cluster.

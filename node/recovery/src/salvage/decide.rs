@@ -12,8 +12,9 @@ use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Left;
 use tercet_replica::succession::salvage::Evidence;
 
-use super::outcome::{Old, Verdict, is_rejection, is_timeout, transaction_of};
+use super::outcome::{Old, Verdict, is_rejection, is_timeout, name_of, transaction_of};
 use super::repeat::{by_hand, entry_for, is_repeated, is_step, settlement_of};
+use super::selection::has_seq;
 use super::survey::Line;
 use crate::salvaged::Recorded;
 use crate::salvaged::explain::explain;
@@ -41,20 +42,21 @@ pub(super) fn transaction_named(name: &str) -> Option<(String, String)> {
     name.split_once(':').map(|(journal, key)| (journal.to_owned(), transaction_of(key)))
 }
 
-/// Names an entry on the command line and in reports.
-pub(super) fn name_of(old: &Old) -> String {
-    format!("{}:{}", old.salvaged.journal, old.entry.key)
-}
-
 /// A pattern matches exactly, or by its beginning if it ends with `*`.
 pub(super) fn matches(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |beginning| name.starts_with(beginning))
 }
 
-/// Whether a decision is about the entry with this name and time. Its patterns stand only for the entries that were known then.
-pub(super) fn covers(left: &Left, name: &str, recorded_at_us: i64) -> bool {
+/// Whether a decision is about the entry with this name, seq and time. Its patterns stand only for the entries that were known then.
+pub(super) fn covers(left: &Left, name: &str, seq: Option<u64>, recorded_at_us: i64) -> bool {
     let was_known = left.through_us == 0 || (left.from_us..=left.through_us).contains(&recorded_at_us);
-    left.entries.iter().any(|pattern| pattern == name || was_known && matches(pattern, name))
+    left.entries.iter().any(|pattern| {
+        pattern == name || was_known && (matches(pattern, name) || has_seq(pattern, name, seq))
+    })
+}
+
+fn is_covered(decisions: &[Left], old: &Old) -> bool {
+    decisions.iter().any(|left| covers(left, &name_of(old), old.salvaged.seq, old.recorded_at_us))
 }
 
 /// What people have decided.
@@ -63,6 +65,8 @@ pub(super) struct Decisions {
     pub(super) rebook: bool,
     pub(super) accept: Vec<String>,
     pub(super) leave: Vec<Left>,
+    /// Those of `leave` that this run has selected by seqs or by a file.
+    pub(super) selected: Vec<Left>,
     /// A restore has dropped these entries on purpose, and nobody has asked for them.
     pub(super) is_dropped: bool,
     /// The salvage that closed the history had more disks, which may have shown that a `possible` entry was not acknowledged.
@@ -103,12 +107,13 @@ impl Decisions {
         let name = name_of(old);
         let mut patterns = self.leave.iter().flat_map(|left| &left.entries);
         patterns.any(|pattern| *pattern == name || !self.accept.contains(&name) && matches(pattern, &name))
+            || !self.accept.contains(&name) && is_covered(&self.leave, old)
     }
 
     /// Whether a person has left out this very entry, and not all that a pattern matches.
     fn leaves_by_name(&self, old: &Old) -> bool {
         let name = name_of(old);
-        self.leave.iter().any(|left| left.entries.contains(&name))
+        self.leave.iter().any(|left| left.entries.contains(&name)) || is_covered(&self.selected, old)
     }
 
     /// One action for each line.
@@ -157,7 +162,7 @@ impl Decisions {
             return Action::Book(Box::new(verdict.rebook.as_ref().unwrap_or(&old.entry).clone()));
         }
         if self.leaves(old) {
-            if self.leave.iter().any(|left| covers(left, &name_of(old), old.recorded_at_us)) {
+            if is_covered(&self.leave, old) {
                 return Action::Leave;
             }
             if !is_accepted {

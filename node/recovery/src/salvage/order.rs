@@ -1,5 +1,7 @@
 //! What a salvage is told to do.
 
+use super::selection::Selection;
+
 /// Which histories are read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Scope {
@@ -23,6 +25,7 @@ pub struct Order {
     pub accept: Vec<String>,
     /// Patterns for the entries that stay as they are, and why.
     pub leave: Vec<String>,
+    pub leave_selected: Vec<Selection>,
     pub reason: String,
     /// Whether the entries that a restore has dropped on purpose are taken, too.
     pub after_target: bool,

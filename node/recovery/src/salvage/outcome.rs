@@ -64,6 +64,11 @@ impl Old {
     }
 }
 
+/// Names an entry on the command line and in reports.
+pub(super) fn name_of(old: &Old) -> String {
+    format!("{}:{}", old.salvaged.journal, old.entry.key)
+}
+
 /// What the journal has under the keys of an old entry.
 #[derive(Debug, Default)]
 pub(super) struct Holders {

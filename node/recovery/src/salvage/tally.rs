@@ -24,6 +24,7 @@ pub struct Tally {
 #[derive(Debug)]
 pub struct LeftOut {
     pub(super) name: String,
+    pub(super) seq: Option<u64>,
     /// None for a change of the cluster.
     pub(super) recorded_at_us: Option<i64>,
 }

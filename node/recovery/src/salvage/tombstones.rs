@@ -8,8 +8,8 @@ use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 
-use super::decide::{Action, name_of};
-use super::outcome::{Old, is_rejection};
+use super::decide::Action;
+use super::outcome::{Old, is_rejection, name_of};
 use super::survey::Line;
 use crate::control::Control;
 use crate::error::Error;
