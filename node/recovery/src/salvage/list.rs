@@ -2,9 +2,12 @@
 //!
 //! Invariants: nothing is appended; a line is `new` only if nothing but a rule of its journal can keep it from being booked.
 
+use tercet_replica::succession::salvage::Evidence;
+
 use super::decide::{AFTER_TARGET, Decisions};
 use super::outcome::Verdict;
 use super::output::{Event, Output};
+use super::repeat::is_repeated;
 use super::sources::Replayed;
 use super::survey::{Line, survey};
 use crate::control::Control;
@@ -41,6 +44,13 @@ pub(super) async fn list(
         survey(client, &epoch.groups, async |mut request, _, _| {
             // A recorded refusal is listed only as a conflict.
             request.retain(|line| line.old.refusal.is_none() || line.verdict.outcomes.is_some());
+            let steps = Vec::from_iter(request.extract_if(.., |line| is_repeated(&line.old.entry)));
+            let is_missing = |line: &&Line| {
+                line.old.salvaged.evidence != Evidence::Refused && line.verdict.now != Now::Present
+            };
+            if let Some(Line { old, .. }) = steps.iter().find(is_missing) {
+                output.tell(Event::LostStep { journal: &old.salvaged.journal, key: &old.entry.key })?;
+            }
             let entries = request.len();
             for mut line in request {
                 label(&mut line, &decisions);

@@ -18,6 +18,8 @@ pub enum Event<'a> {
     Incomplete(&'a [String]),
     /// One line of the list.
     Listed { entry: &'a v1::Entry, salvaged: &'a Salvaged, text: &'a str },
+    /// A stage of a settlement or a seal is missing. It gets no line.
+    LostStep { journal: &'a str, key: &'a str },
     /// A lost change to the cluster needs a decision.
     LostChange(Change<'a>),
     /// All entries of a history that need no decision are booked.

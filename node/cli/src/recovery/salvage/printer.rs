@@ -28,6 +28,8 @@ pub(super) struct Printer {
     digits: Digits,
     differences: Differences,
     receipts: Option<Receipts>,
+    /// Whether a stage of a settlement or a seal is lost.
+    has_steps: bool,
     /// Why a list may lack entries.
     gaps: Vec<String>,
 }
@@ -41,6 +43,7 @@ impl Printer {
             digits: Digits::new(),
             differences: Differences::default(),
             receipts,
+            has_steps: false,
             gaps: Vec::new(),
         }
     }
@@ -64,7 +67,7 @@ impl Printer {
     pub(super) fn conclude_list(mut self) -> Result<(), Failure> {
         self.lines.flush()?;
         self.receipts.map_or(Ok(()), Receipts::finish)?;
-        summary::conclude(&self.digits, &self.sums, self.as_json);
+        summary::conclude(&self.digits, &self.sums, self.has_steps, self.as_json);
         let conflicts = self.differences.conclude(self.as_json);
         if self.gaps.is_empty() {
             return conflicts;
@@ -91,6 +94,10 @@ impl Output for Printer {
                     .or_default()
                     .add(entry);
                 self.lines.line(text).map_err(Error::other)?;
+            }
+            Event::LostStep { journal, key } => {
+                self.has_steps = true;
+                summary::tell_step(journal, key, self.as_json);
             }
             Event::Incomplete(sources) => self.gaps.push(printable(&describe_incomplete(sources))),
             Event::LostChange(change) => {

@@ -8,9 +8,11 @@ use tercet_proto::v1::posting::Side;
 use tercet_replica::succession::salvage::{Evidence, History, Note};
 
 use crate::common::meaning::describe;
-use crate::common::output::{Column, notice, table};
+use crate::common::output::{Column, notice, printable, table};
 use crate::money::{format_amount, format_count};
 use tercet_recovery::salvaged::now::Now;
+
+const BOOK: &str = "tercet salvage DIR --book";
 
 /// The entries of one journal that have the same evidence and would find the same.
 pub(super) type Kind = (String, Evidence, Now);
@@ -28,10 +30,6 @@ pub(super) struct Sum {
 impl Sum {
     pub(super) fn add(&mut self, entry: &v1::Entry) {
         self.entries += 1;
-        if entry.kind() == v1::entry::Kind::Settlement {
-            // Its postings only cancel those of payments.
-            return;
-        }
         for posting in entry.postings.iter().filter(|posting| posting.side() == Side::Debit) {
             *self.amounts.entry(posting.currency.clone()).or_default() += i128::from(posting.amount);
         }
@@ -71,8 +69,17 @@ pub(super) fn tell_notes(history: &History<'_>) {
     }
 }
 
+/// Names a lost stage of a settlement, or a seal.
+pub(super) fn tell_step(journal: &str, key: &str, as_json: bool) {
+    let advice = format!("{journal}:{key} is lost. Salvage repeats it in its turn, or says what to run");
+    notice(&match as_json {
+        true => json!({ "journal": journal, "repeat": BOOK, "advice": advice }).to_string(),
+        false => format!("REPEAT: {BOOK}\n  {}.", printable(&advice)),
+    });
+}
+
 /// Writes the sums.
-pub(super) fn conclude(digits: &Digits, sums: &BTreeMap<Kind, Sum>, as_json: bool) {
+pub(super) fn conclude(digits: &Digits, sums: &BTreeMap<Kind, Sum>, has_steps: bool, as_json: bool) {
     if as_json {
         for ((journal, evidence, now), Sum { entries, amounts }) in sums {
             // Amounts are strings, as in entries: many readers of JSON would round them.
@@ -85,7 +92,9 @@ pub(super) fn conclude(digits: &Digits, sums: &BTreeMap<Kind, Sum>, as_json: boo
         return;
     }
     if sums.is_empty() {
-        notice("what can be read of the old disks holds nothing that the takeover has not carried on");
+        if !has_steps {
+            notice("what can be read of the old disks holds nothing that the takeover has not carried on");
+        }
         return;
     }
     let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
