@@ -135,8 +135,8 @@ def salvage(cluster, backup, restores):
     assert listed("--from", store) == lines
     flip_bit(newest(store, "*/tails/1-*/0/*"), 80)
     listed("--from", store, code=6)
-    (cluster.dir / "salvaged.ndjson").write_text(lines)
-    remote.says("append", "--file", str(cluster.dir / "salvaged.ndjson"))
+    # A backup alone closes no history.
+    listed("--from", backup.url, "--book", code=6)
     assert states(listed(backup.url)) == late("present")
 
 

@@ -22,10 +22,9 @@ def imported(j, *files):
     return said(map(json.loads, j.tercet("import", *files, "--any-sender", "--json", code=(0, 6))[0].splitlines()))
 
 
-def salvage(j, cluster, code):
-    """Writes salvaged.ndjson. Returns its lines by transaction id or key, and what was said."""
-    written, words = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", own=False, code=code)
-    (j.dir / "salvaged.ndjson").write_text(written)
+def salvage(j, cluster, code, *flags):
+    """Returns the lines by transaction id or key, and what was said."""
+    written, words = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", *flags, own=False, code=code)
     lines = json_lines(written)
     ids = [line["entry"].get("references", {}) for line in lines]
     return {one.get("instructionId") or one.get("transactionId") or line["entry"]["key"]: line for one, line in zip(ids, lines)}, words
@@ -62,7 +61,6 @@ def trial(dir):
         (j.dir / "position.json").write_text(j.tercet("certificate", "show", "--json", own=False)[0])
         early, _ = salvage(j, cluster, 0)
         assert set(labels(early).values()) == {"new"} and "T2" not in early, early
-        stale = (j.dir / "salvaged.ndjson").read_text()
 
         # The hold comes while its payer's cap is lower, and the inbox without the payments that came before it.
         hold = json.dumps({"businessDate": j.date, **pay(B, C, 9000, key="hold", kind="HOLD")})
@@ -76,30 +74,27 @@ def trial(dir):
         results = {name: [one["result"] for one in lines[name]["salvage"]["outcomes"].values()] for name in conflicts}
         assert results == {"T1": ["booked", "refused"], "T2": ["refused", "booked"], "hold": ["booked", "refused"]}, results
         assert words.count("CONFLICT") == 5 and "5 conflicts" in words and "now refused as LIMIT_EXCEEDED" in words, words
-        assert_shown("> salvaged.ndjson", words)
+        assert_shown("> lost.ndjson", words)
 
         j.tercet("reverse", "--key", lines["T2"]["salvage"]["outcomes"]["now"]["key"])
-        out, words = j.tercet("append", "--file", "salvaged.ndjson", "--receipts", "first-receipts.ndjson", code=6)
-        assert "3 appended" in out and "4 conflict" in words, (out, words)
-        assert_shown("append --file approved.ndjson", words + out)
-        # Lines that were written before the refusals do not stop at them either.
-        out, words = j.tercet("append", "--file", "-", stdin=stale, code=6)
-        assert " 0 appended" in out and "4 REFUSED" in out and "run `tercet salvage` again" in words, (out, words)
+        _, words = salvage(j, cluster, 6, "--book")
+        assert "3 booked now" in words and "4 to decide" in words, words
 
         # Rebooking does not pass a cap, and a refusal uses up no key.
         cap(j, A, 10)
-        assert "LIMIT_EXCEEDED" in j.tercet("append", "--file", "salvaged.ndjson", "--rebook", code=3)[1]
+        assert "LIMIT_EXCEEDED" in salvage(j, cluster, 6, "--book", "--rebook")[1]
         cap(j, A, 100)
         for turn in range(2):
-            out, _ = j.tercet("append", "--file", "salvaged.ndjson", "--rebook", "--receipts", "receipts.ndjson")
-            assert f"{0 if turn else 4} appended" in out, out
+            # The old nodes are not fenced, so the history stays open.
+            _, words = salvage(j, cluster, 6, "--book", "--rebook")
+            assert f"{0 if turn else 2} booked now" in words and " 0 to decide" in words, words
+            again, words = salvage(j, cluster, 0, "--receipts", "receipts.ndjson")
+            assert "conflict" not in words.lower() and again["T1"]["salvage"]["now"] == "present", words
             receipts = {one["key"]: one for one in map(json.loads, (j.dir / "receipts.ndjson").read_text().splitlines())}
             receipt = receipts[lines["T1"]["entry"]["key"]]
             assert (receipt["old"]["seq"], receipt["new"]["key"]) == (lines["T1"]["salvage"]["seq"], receipt["key"] + ":2"), receipt
             assert imported(j, "inbox")[2:] == ["ACSP", "ACSP"]
             assert j.balances() == promised
-            again, words = salvage(j, cluster, 0)
-            assert "conflict" not in words.lower() and again["T1"]["salvage"]["now"] == "present", words
         # Its bank has read the rejection, and sends the payment in a new message.
         (j.dir / "again.xml").write_text(message("M3", transfer("T1", A, B, 150)))
         cap(j, A, 1000)

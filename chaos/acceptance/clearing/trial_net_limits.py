@@ -72,16 +72,12 @@ def trial(dir):
         append(cluster, [payment("r4-B", "X", "Y", 1, NEXT_DAY)])
         position = dir / "position.json"
         position.write_text(remote.command("certificate", "show", "--json")[1])
-        done = tercet(cluster, "salvage", *[cluster[name].dir for name in CITY], "--certificate", position, code=6)
+        old = [cluster[name].dir for name in CITY]
+        done = tercet(cluster, "salvage", *old, "--certificate", position)
         salvaged = json_lines(done.stdout)
         assert [line["salvage"].get("net_request", {}).get("entries") for line in salvaged] == [3] * 6 + [None], salvaged
-        assert [line["salvage"]["now"] for line in salvaged] == ["new"] * 3 + ["conflict"] * 3 + ["new"], salvaged
+        assert [line["salvage"]["now"] for line in salvaged] == ["new"] * 4 + ["conflict"] + ["new"] * 2, salvaged
 
-        assert "keep all of them, or none" in append(cluster, salvaged[1:], code=2)
-        # A list of version 0.3.0 marks only the entry whose key is taken.
-        older = [line if line["entry"]["key"] == "r4-B" else line | {"salvage": line["salvage"] | {"now": "new"}} for line in salvaged]
-        for listed, appended, skipped in ((salvaged, 4, "3 conflict"), (older, 0, "1 conflict, 2 of_the_same_net_request")):
-            said = append(cluster, listed, "--batch", 2, code=6)
-            assert f"j: {appended} appended" in said and skipped in said, said
+        assert "3 to decide" in tercet(cluster, "salvage", *old, "--book", code=6).stderr
         assert payments(cluster) == [*before, "r4-B", "r3-A", "r3-B", "r3-C"]
         return "a gridlock was booked once, verified, and salvaged whole"

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, DAY, NEAR_RTT_MS, Cluster
+from kit import CITY, DAY, NEAR_RTT_MS, NEXT_DAY, Cluster, json_lines
 from kit.runbooks import assert_shown
 from kit.settlement import Journal, anyway, named, pay
 from kit.takeover import lose_the_city
@@ -224,15 +224,24 @@ def continue_clearing(j: Journal, survivor: Any) -> None:
     assert j.files("rtgs") == j.files("sent")
 
 
+def settlement_keys(j: Journal) -> list[str]:
+    return [key for line in json_lines(j.tercet("read")[0]) if (key := line["entry"]["key"]).startswith("settle-")]
+
+
 def takeover(cluster: Any, dir: Path) -> None:
-    """The remote site misses FINAL of one session, and all of the next. Salvage names the commands, and they bring both back."""
+    """The remote site misses the cover, FINAL and repayment of one session, and all of the next. Salvage repeats the steps in their order."""
     intact = delivered_and_prepared(cluster["a1"], dir)
     remote, j = cluster["c1"], Journal(cluster["a1"], dir, "lost", named("A", "B"), cap=100)
     j.append(pay("A", "B", 100))
     j.close(1)
     j.tercet("settle", "prepare", 1, "--out", "rtgs1")
+    (j.dir / "shares.csv").write_text("participant,weight\nB,1\n")
     remote.kill()
+    default = (1, "--defaulter", "A", "--out", "rtgs1", *anyway("no-remote-site"))
+    j.tercet("settle", "cover", *default, "--paid", "0.40", "--share", "shares.csv")
     j.tercet("settle", "final", 1, "--reference", "R1")
+    j.tercet("settle", "repay", *default, "--amount", "0.60", "--reference", "LATE")
+    j.tercet("account", "open", "A")
     j.tercet("journal", "amend", "--add-currency", "USD")
     j.unlimited("USD")
     j.append(pay("A", "B", 60), pay("B", "A", 1250, "USD"))
@@ -240,39 +249,22 @@ def takeover(cluster: Any, dir: Path) -> None:
     assert "--anyway" in j.tercet("settle", "prepare", 2, "--out", "rtgs2", "--timeout", 2, code=(3, 4))[1]
     assert not j.files("rtgs2")
     j.settle(2, *anyway("no-remote-site"))
+    j.tercet("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
+    j.tercet("day", "seal", DAY, "--close-late", *anyway("no-remote-site"))
+    j.date = NEXT_DAY
     j.append(pay("B", "A", 1, key="iso:0123:2"))
+    steps = settlement_keys(j)
     j.node = lose_the_city(cluster)
     continue_clearing(intact, remote)
 
-    (j.dir / "position.json").write_text(j.tercet("certificate", "show", "--json", own=False)[0])
-    lines, said = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", own=False)
-    own = [line for line in map(json.loads, lines.splitlines()) if line["salvage"]["journal"] == j.name]
-    assert [line["entry"]["kind"] for line in own] == [
-        "AMENDMENT",
-        "ACCOUNT",
-        "ACCOUNT",
-        "PAYMENT",
-        "PAYMENT",
-        "SESSION",
-        "NOTE",
-        "NOTE",
-        "PAYMENT",
-    ], own
-    assert "tercet settle final 1 --journal lost --currency CNY --reference R1 --expect DIR" in said, said
-    assert "session 2 before closing it" in said and "settle prepare 1" not in said and "12.50 USD" in said, said
-    j.tercet("settle", "final", 1, "--reference", "R1", "--expect", "rtgs1")
-    assert "a recovery is open" in j.tercet("append", "--file", "-", stdin=lines, code=6)[1]
-    j.tercet("session", "close", 2, *anyway("open-recovery"))
-    assert "1 import_again" in j.tercet("append", "--file", "-", stdin=lines, code=6)[1]
-    sent = j.instructed("rtgs2")
-    pay_in = j.dir / "rtgs2/lost-2-CNY-pay-in.pacs009.xml"
-    kept = pay_in.read_bytes()
-    pay_in.write_bytes(kept.replace(b">0.60<", b">0.61<"))
-    j.refused("other instructions", "settle", "prepare", 2, "--out", "rtgs2")
-    pay_in.write_bytes(kept)
-    j.settle(2)
-    assert j.instructed("rtgs2") == sent
-    assert not j.balances()
+    salvage = ("salvage", *(cluster[name].dir for name in CITY), "--book")
+    said = j.tercet(*salvage, own=False, code=6)[1]
+    assert settlement_keys(j) == steps and not j.balances(), said
+    j.tercet("settle", "check")
+    # The entries have new times, so the day has another hash, and only a person may seal it again.
+    assert f"tercet day seal {DAY} --journal lost" in said and "only `tercet import` may send it" in said, said
+    j.tercet("day", "seal", DAY, *anyway("open-recovery"))
+    assert " 1 to decide" in j.tercet(*salvage, own=False, code=6)[1]
 
 
 @pytest.mark.patient

@@ -183,7 +183,7 @@ def hole(dir):
 
 
 def salvaged(cluster, dir, lost):
-    """Lists what only the city holds, from disks that lack units, and appends it."""
+    """Lists what only the city holds, from disks that lack units, and books it."""
     remote, position = cluster["c1"], dir / "position.json"
     position.write_text(remote.says("certificate", "show", "--json"))
     remote.says("certificate", "verify", str(position))
@@ -199,8 +199,8 @@ def salvaged(cluster, dir, lost):
     assert all(one["now"] == "new" and one["evidence"] in ("acknowledged", "possible") for one in listed.values()), said
     done, _, said = salvage(remote, old[:1], position)
     assert done and "LOST: entries 0 to" in said, said
-    (dir / "salvaged.ndjson").write_text(written)
-    remote.says("append", "--file", str(dir / "salvaged.ndjson"))
+    said = remote.refuses("salvage", *map(str, old), "--book")
+    assert " 0 to decide" in said, said
     now = history(remote)
     assert now.keys() == cluster.receipts.keys() | lost.keys() and cluster.receipts.items() <= now.items()
     cluster.receipts = now

@@ -1,4 +1,4 @@
-"""What only the lost city's disks hold is found, and appended once: `tercet salvage` over four old directories after a takeover.
+"""What only the lost city's disks hold is found, and booked once: `tercet salvage` over four old directories after a takeover.
 
 The remote node is cut off, the city goes on, and is killed under load. Every receipt that a client holds is in the new history or in the
 list, and nothing that the list calls `not_acknowledged` was ever acknowledged.
@@ -123,16 +123,18 @@ def trial(dir):
 
         file, receipts = dir / "salvaged.ndjson", dir / "receipts.ndjson"
         file.write_text(written)
+        assert "`tercet salvage DIR --book`" in remote.refuses("append", "--file", str(file), "--journal", "j")
         heads = []
         for _ in range(2):
-            said = remote.refuses("append", "--file", str(file), "--receipts", str(receipts))
+            said = remote.refuses("salvage", *map(str, old), "--book")
             heads.append(history())
-        assert heads[0] == heads[1] and " 0 appended" in said and "left out: 1 conflict" in said, said
+        assert heads[0] == heads[1] and " 0 booked now" in said and " 1 to decide" in said, said
+        remote.says("salvage", *map(str, old), "--receipts", str(receipts))
         for journal, of_journal in promised.items():
             assert of_journal.keys() <= heads[0][journal].keys(), "a receipt's entry is still missing"
         replaced = {(one["journal"], one["key"]): one for one in map(json.loads, receipts.read_text().splitlines())}
         for (journal, key), known in listed.items():
-            if known["now"] in ("new", "present") and known["seq"]:
+            if known["now"] in ("new", "present") and known["seq"] and known["evidence"] != "not_acknowledged":
                 one = replaced[journal, key]
                 assert (one["old"]["seq"], one["new"]["seq"]) == (known["seq"], heads[0][journal][key][0]), one
-        return f"{missing} receipts of the city were found on its disks ({dict(evidence)}), and appended once"
+        return f"{missing} receipts of the city were found on its disks ({dict(evidence)}), and booked once"

@@ -4,6 +4,7 @@ Each journal has one situation. In all of them X pays Y, so Y's balance shows wh
 """
 
 import json
+import shlex
 import shutil
 from contextlib import ExitStack
 from functools import partial
@@ -54,9 +55,9 @@ def doubts(clerk, send):
     for journal in ("expired", "dated"):
         clerk.ask("day", "cut", "--closing", "2026-01-05", "--next", "2026-01-06", "--journal", journal, *DURING_RECOVERY)
     before, listed = clerk.paid(*journals), clerk.salvage()
-    assert {listed[name]["now"] for name in ("voided:post", "posted:post", "expired:post", "capped:pay", "returned:back")} == {"conflict"}
+    assert {listed[name]["now"] for name in ("voided:post", "posted:post", "expired:post", "returned:back")} == {"conflict"}
     assert "60 minor" in listed["posted:post"]["why"] and "30 minor" in listed["posted:post"]["why"]
-    assert listed["duplicate:pay"]["now"] == "conflict" and all("why" in line for line in listed.values() if line["now"] == "new")
+    assert listed["duplicate:pay"]["now"] == "conflict"
 
     clerk.salvage("--book", "--rebook", "--leave", "voided:mistyped", "--reason", "none", code=2)
     clerk.salvage("--book")
@@ -65,12 +66,6 @@ def doubts(clerk, send):
     changed = ["voided:post", "expired:post", "dated:pay"]
     assert clerk.undecided() == dict.fromkeys(doubtful, "--accept") | dict.fromkeys(changed, "--rebook") | {"capped:pay": "", "returned:back": ""}
     clerk.ask("recovery", "write-off", clerk.status()["histories"][0]["id"], "--reason", "too many questions", code=3)
-
-    clerk.salvage()
-    lines = (clerk.dir / "list.ndjson").read_text().splitlines(keepends=True)
-    (clerk.dir / "one.ndjson").write_text("".join(line for line in lines if '"journal":"voided"' in line))
-    clerk.ask("append", "--file", "one.ndjson", "--rebook")
-    assert clerk.paid("voided") == {"voided": 60}
 
     left = ["repaid:post", "duplicate:pay", "order:raise", "shifted:*", "returned:back"]
     clerk.salvage("--book", "--rebook", *(f"--leave={name}" for name in left), "--reason", "done again")
@@ -83,8 +78,7 @@ def doubts(clerk, send):
     assert clerk.paid(*journals) == expected and clerk.status()["finished"]
 
     # The list that gives clients their receipts books nothing, not even what was left out.
-    clerk.salvage(code=0)
-    clerk.ask("append", "--file", "list.ndjson", "--rebook", "--receipts", "receipts.ndjson", code=6)
+    clerk.salvage("--receipts", "receipts.ndjson", code=0)
     assert clerk.paid(*journals) == expected
 
 
@@ -111,11 +105,15 @@ def sessions(clerk, _):
     assert [name for name in clerk.undecided() if name.startswith("capped:")] == ["capped:pay"]
     capped.tercet("account", "limit", A, "--currency", "CNY", "--floor=-1000.00")
     clerk.salvage("--book")
-    for journal in journals:
+    commands = [shlex.split(command)[1:] for command in clerk.undecided().values() if "--journal joined" in command]
+    (words,) = ([{"SENT": joined.dir / "sent", "DIR": joined.dir / "rest"}.get(word, word) for word in words] for words in commands)
+    clerk.ask(*words)
+    assert joined.instructed("rest") == {A: -77, B: 77}
+    for journal in (moved, capped):
         journal.tercet("settle", "prepare", 1, "--out", "again")
     clerk.salvage("--book")
-    differing = {journal.name for journal in journals if journal.instructed("sent") != journal.instructed("again")}
-    assert {name.split(":")[0] for name in clerk.undecided()} == differing == {"joined", "moved"}
+    assert capped.files("sent") == capped.files("again") and moved.instructed("sent") != moved.instructed("again")
+    assert {name.split(":")[0] for name in clerk.undecided()} == {"joined", "moved"}
 
 
 def answers(clerk, _):
@@ -141,6 +139,56 @@ def answers(clerk, _):
     for _ in range(2):
         clerk.salvage("--book", code=0)
         assert [imports("rejected"), imports("monthly"), clerk.balances("answers")[B]] == ["RJCT", "ACSP", 4_00]
+
+
+def promises(clerk, send):
+    """After a restore, neither the timer nor a retry books what was rejected, refused or left out."""
+    journal = Journal(clerk.cluster["a1"], clerk.dir, "inbox", named(A, B), cap=6000_00)
+    files = {"wrong": ("T0", 5000), "rejected": ("T1", 1500), "paid": ("T2", 150)}
+    (journal.dir / "in").mkdir()
+    for number, (name, (tx_id, amount)) in enumerate(files.items()):
+        (journal.dir / f"in/{number}-{name}.xml").write_text(message(name, transfer(tx_id, A, B, amount)))
+    (journal.dir / "resent.xml").write_text(message("resent", transfer("T0", A, B, 5000)))
+
+    def imports(path):
+        return said(json_lines(journal.tercet("import", path, "--any-sender", "--json", code=(0, 6))[0]))
+
+    refused = entry("refused", PAYMENT, "POOR", "Y", 5)
+    clerk.backup("run", "--once")
+    assert imports("in") == ["ACSP", "RJCT AM04", "ACSP"]
+    assert send("plain", refused, on_refusal=1)[0].refused.reason
+    send("plain", entry("funds", PAYMENT, "X", "POOR", 5))
+    first, last = (send("plain", payment(key))[0].seq for key in ("owed", "typo"))
+    clerk.cluster.kill(*clerk.cluster)
+    clerk.follow("salvage")
+    assert clerk.gather()
+    journal.node = clerk.cluster["a1"]
+
+    clerk.salvage("--book", "--leave", journal.dir / "resent.xml", "--reason", "never imported", code=2)
+    clerk.salvage("--book", "--leave", journal.dir / "in/0-wrong.xml", "--leave", f"plain#{first}-{last}", "--reason", "wrong")
+    clerk.salvage("--book", "--final", "--accept", "plain:owed", code=0)
+    assert imports("in") + imports("resent.xml") == ["RJCT MS03", "RJCT AM04", "ACSP", "PDNG NARR"]
+    for retry in (refused, payment("typo")):
+        assert send("plain", retry, on_refusal=1)[0].refused.reason == "KEY_CONFLICT"
+    assert (clerk.balances("inbox")[B], clerk.paid("plain")) == (150_00, {"plain": 100}) and clerk.status()["finished"]
+
+
+def forgotten(clerk, send):
+    """c1 is lost with its decision, and the fenced city goes on with the payment that was left out."""
+    clerk.cut_off_remote()
+    send("plain", payment("pay"))
+    clerk.cluster.kill(*CITY)
+    clerk.cluster["c1"].start().wait_status()
+    clerk.follow("rejoin")
+    old = [clerk.cluster[name] for name in CITY]
+    clerk.cluster.kill(*old)
+    clerk.ask("salvage", *(node.dir for node in old), "--book", "--leave", "plain:pay", "--reason", "paid by wire")
+    clerk.cluster["c1"].kill()
+    for node in old:
+        node.start().wait_status()
+    assert clerk.follow("decide")["stage"] == "decide" and clerk.undecided() == {"plain:pay": ""}
+    clerk.ask("reverse", "--journal", "plain", "--key", "pay")
+    assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 0}
 
 
 def parts(clerk, send):
@@ -196,7 +244,7 @@ def gap(clerk, send):
         for unit in disk.glob("archive/*/0-*"):
             unit.unlink()
     assert {name: line["now"] for name, line in clerk.salvage().items()} == {"plain:booked": "conflict", "plain:refused": "conflict"}
-    clerk.ask("append", "--file", "list.ndjson", "--rebook", code=6)
+    clerk.ask("append", "--file", "list.ndjson", "--journal", "plain", code=2)
     clerk.salvage("--book", "--rebook")
     assert clerk.paid("plain") == {"plain": 0}
     clerk.salvage("--book", "--accept", "plain:booked")
@@ -270,7 +318,7 @@ def early(clerk, send):
     assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 120}
 
 
-CASES = {case.__name__: case for case in (doubts, sessions, answers, parts, target, gap, gone, latest, fenced, early)}
+CASES = {case.__name__: case for case in (doubts, sessions, answers, promises, forgotten, parts, target, gap, gone, latest, fenced, early)}
 
 
 @cases(*CASES, long=CASES, flag="--only")

@@ -70,7 +70,10 @@ def takeover(switch):
         ((name, line),) = switch.salvage("--book").items()
         assert '"late" had timed out' in line["why"] and "late-post" in line["why"], line
         assert switch.paid(JOURNAL) == {JOURNAL: ACKNOWLEDGED}
-        switch.assert_suspended({"idle", "open"}, fresh)
+        switch.assert_suspended({"open"}, fresh)
+    # Its payer was told that it had timed out, so a retry must not hold the money again.
+    (retry,) = append(switch.cluster["a1"], JOURNAL, payment("dropped", 300, HOLD), on_refusal=1)
+    assert retry.refused.reason == "KEY_CONFLICT", retry
     switch.salvage("--book", "--leave", name, "--reason", "the payer knows", code=0)
 
 
@@ -87,10 +90,9 @@ def restore(switch):
     post = switch.salvage()[f"{JOURNAL}:post"]
     assert post["now"] == "conflict" and "has timed out" in post["why"], post
     for fresh in ("fresh-2", "fresh-3"):
-        switch.ask("append", "--file", "list.ndjson", code=6)
+        switch.salvage("--book", "--final")
         assert switch.paid(JOURNAL) == {JOURNAL: ACKNOWLEDGED - 100}
         switch.assert_suspended({"open"}, fresh)
-    switch.salvage("--book", "--final")
     assert switch.undecided() == {f"{JOURNAL}:post": "--rebook"}
     switch.salvage("--book", "--final", "--rebook", code=0)
 

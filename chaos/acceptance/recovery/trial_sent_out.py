@@ -49,8 +49,7 @@ def trial(dir):
         assert clerk.undecided() == {"settled:p": "--accept", "delivered:p": "--accept"}
         # The survivor was restarted, so nothing shows that the third payment has no receipt.
         assert [journal.paid() for journal in journals] == [0, 0, 500]
-        clerk.salvage("--book", "--accept", "settled:p", "--accept", "delivered:p")
+        clerk.salvage("--book", "--accept", "settled:p", "--accept", "delivered:p", code=0)
         settled.tercet("settle", "prepare", 1, "--out", "again")
-        clerk.salvage("--book", code=0)
-        assert settled.instructed("again") == settled.instructed("rtgs")
+        assert settled.files("again") == settled.files("rtgs")
         assert [journal.paid() for journal in journals] == [500, 500, 500]

@@ -12,7 +12,7 @@ import struct
 import subprocess
 
 import pytest
-from kit import CITY, DAY, ROOT, TERCET, Cluster, create_by_command, postings, skip, skip_part, wait_for
+from kit import CITY, DAY, ROOT, TERCET, Cluster, create_by_command, skip, skip_part, wait_for
 from kit.backups import cut
 from kit.syscalls import STRACE, fault_of, follow
 from kit.takeover import take_over
@@ -22,7 +22,6 @@ IS_ROOT = os.geteuid() == 0
 # Long election time-outs, so that a busy machine keeps its leaders.
 PATIENT = {"a-b": 1.0, "a-c": 400.0, "b-c": 400.0}
 KEY = ("--key-file", "first.key")
-SALVAGED = {"journal": "j", "seq": 9, "entry_hash": "00" * 32, "content_hash": "00" * 32, "recorded_at": "", "class": "city", "evidence": "acknowledged", "now": "new"}
 # Whoever has them can be anybody, so root gives them to nobody.
 KEPT_BY_ROOT = {"ca/node-ca.key", "ca/client-ca.key"}
 # They say nothing of customers or money. All else is private.
@@ -200,15 +199,7 @@ def lost_city(home, cluster):
 
     take_over(cluster["c1"])
     (home.dir / "position.json").write_text(home("certificate", "show", "--json", writes=False))
-    home("salvage", dir, *(cluster[name].dir for name in CITY[1:]), "--certificate", "position.json", "--scratch", "scratch", writes=False)
-    entry = {"key": "lost", "kind": "PAYMENT", "business_date": DAY, "postings": postings("A", "B", "1")}
-    line = {"entry": entry, "salvage": SALVAGED}
-    (home.dir / "salvaged.ndjson").write_text(json.dumps(line) + "\n")
-    home("append", "--file", "salvaged.ndjson", "--receipts", "receipts.ndjson")
-    # The receipts of the entries before a wrong line count, too.
-    (home.dir / "salvaged.ndjson").write_text(json.dumps(line) + "\n{\n")
-    home("append", "--file", "salvaged.ndjson", "--batch", "1", "--receipts", "some.ndjson", code=2)
-    home.expect(all('"lost"' in (home.dir / name).read_text() for name in ("receipts.ndjson", "some.ndjson")), "the receipts are written")
+    home("salvage", dir, *(cluster[name].dir for name in CITY[1:]), "--certificate", "position.json", "--scratch", "scratch", "--receipts", "receipts.ndjson")
     home("rejoin", "--data-dir", dir)
 
 
