@@ -26,10 +26,9 @@ use tercet_proto::v1::fate::State;
 use tercet_replica::succession::salvage::Evidence;
 
 pub(super) use self::conversion::all_rules;
-pub(super) use self::rejections::{as_refusal, is_rejection};
+pub(super) use self::rejections::{as_refusal, is_rejection, may_get_tombstone};
 use self::timeouts::LostHolds;
 pub(super) use self::timeouts::{is_timeout, sets_timeout};
-use super::tombstones::may_get_tombstone;
 use crate::salvaged::now::{Dates, Now, has_import_suffix, now};
 use crate::salvaged::{Outcome, Outcomes, Recorded, Salvaged};
 

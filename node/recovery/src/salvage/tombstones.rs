@@ -3,22 +3,14 @@
 //! Invariants: a tombstone moves no money, so it waits for no decision; no key is used up that a command of Tercet still needs.
 
 use tercet_clearing::import::{Fate, tombstone_notes};
-use tercet_ledger::records::is_reserved_key;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
-use tercet_proto::v1::entry::Kind;
 
 use super::decide::Action;
-use super::outcome::{Old, is_rejection, name_of};
+use super::outcome::{Old, is_rejection, may_get_tombstone, name_of};
 use super::survey::Line;
 use crate::control::Control;
 use crate::error::Error;
-
-/// Whether an entry can do harm if it is sent again. Ends of sessions, VOIDs and steps of clearing have keys that a repetition needs.
-pub(super) fn may_get_tombstone(entry: &v1::Entry) -> bool {
-    let kinds = [Kind::Payment, Kind::Adjustment, Kind::Reversal, Kind::Hold, Kind::Post, Kind::Account];
-    kinds.contains(&entry.kind()) && !is_reserved_key(&entry.key)
-}
 
 /// The NOTEs that are missing for a lost entry. Pure.
 pub(super) fn due(Line { old, verdict }: &Line, action: &Action) -> Vec<v1::Entry> {

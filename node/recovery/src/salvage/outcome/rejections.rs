@@ -3,7 +3,7 @@
 //! Invariant: such a NOTE in the journal counts as a recorded refusal, and never as its transaction.
 
 use tercet_clearing::import::Tombstone;
-use tercet_ledger::records::IMPORT_REJECTED;
+use tercet_ledger::records::{IMPORT_REJECTED, is_reserved_key};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
@@ -19,6 +19,12 @@ pub(in crate::salvage) fn is_rejection(entry: &v1::Entry) -> bool {
         && (is_imported(&entry.key)
             || entry.key.starts_with(IMPORT_REJECTED)
             || Tombstone::read(entry).is_some())
+}
+
+/// Whether an entry can do harm if it is sent again. Ends of sessions, VOIDs and steps of clearing have keys that a repetition needs.
+pub(in crate::salvage) fn may_get_tombstone(entry: &v1::Entry) -> bool {
+    let kinds = [Kind::Payment, Kind::Adjustment, Kind::Reversal, Kind::Hold, Kind::Post, Kind::Account];
+    kinds.contains(&entry.kind()) && !is_reserved_key(&entry.key)
 }
 
 fn reason_of(rejection: &v1::Entry) -> String {
