@@ -3,7 +3,6 @@
 Where ../shared has the schemas, every file is validated against them.
 """
 
-import json
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
