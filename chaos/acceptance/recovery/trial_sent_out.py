@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from functools import partial
 
 import pytest
-from kit import CITY, Refused, wait_for
+from kit import CITY, Refused, expect_refusal, wait_for
 from kit.delivery import A, B, Inbox
 from kit.protocol import GEO, PAYMENT
 from kit.recovery import WITHOUT_REMOTE_SITE, Clerk, entry
@@ -18,18 +18,31 @@ def pay_unanswered(journal):
     wait_for("the city has booked it", journal.paid)
 
 
+def assert_no_answer_rests_on_it(journal):
+    """Neither a look-up shows it, nor is its key refused as taken."""
+    client, other = journal.node.client, entry("p", PAYMENT, A, B, 1)
+    for ask in (
+        partial(client.ask, "GetEntry", journal=journal.name, key="p"),
+        partial(client.ask, "Append", journal=journal.name, entries=[other]),
+        partial(client.ask, "Append", journal=journal.name, entries=[other], on_refusal="RECORD"),
+    ):
+        assert expect_refusal(ask).reason in ("PLACEMENT_UNREACHABLE", "OUTCOME_UNKNOWN")
+    assert "PLACEMENT_UNREACHABLE" in journal.tercet("find", "p", "--timeout", 2, code=(3, 4))[1]
+
+
 @pytest.mark.long
 def trial(dir):
     with ExitStack() as stack:
         clerk = Clerk(dir, stack)
         clerk.begin()
         clerk.backup("run", "--once")
-        settled, delivered, _ = journals = [Inbox(clerk.cluster["a1"], dir, name) for name in ("settled", "delivered", "unsent")]
+        settled, delivered, unsent = journals = [Inbox(clerk.cluster["a1"], dir, name) for name in ("settled", "delivered", "unsent")]
         # The leaders take class geo until they miss the remote node.
         clerk.cut_off_remote(how=partial(clerk.cluster.pause, "c1"))
         with ThreadPoolExecutor() as pool:
             list(pool.map(pay_unanswered, journals))
         clerk.cluster.kill("c1")
+        assert_no_answer_rests_on_it(unsent)
         settled.close(1)
         settled.tercet("settle", "prepare", 1, "--out", "rtgs", *WITHOUT_REMOTE_SITE)
         delivered.tercet("deliver", "--out", "out", "--class", "city")

@@ -14,6 +14,7 @@
 //! | `clearing` | accounts, holds, sessions, positions |
 //! | `days`, `statement`, `find`, `scan` | frozen dates; statements and look-ups; finds their entries through day files |
 //! | `all_balances`, `steps` | all balances at one seq; streams whose messages are made one by one |
+//! | `placed` | holds an answer back until the payments that it names have their own class |
 //! | `question`, `answer` | reads as values, to be passed on |
 //! | `reader` | reads entries from the log by position |
 //! | `asker`, `page`, `size` | turns and memory for reads; page tokens; the size of answers |
@@ -34,6 +35,7 @@ pub mod forward;
 pub mod many;
 mod page;
 pub mod permission;
+mod placed;
 pub mod question;
 pub mod read;
 pub mod reader;

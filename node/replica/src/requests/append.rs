@@ -41,7 +41,7 @@ use super::permission;
 use super::reader::look_up_in_turn;
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
-use super::{Caller, Forward, refuse};
+use super::{Caller, Forward, placed, refuse};
 use crate::admission::Permit;
 use crate::ledger::{Journal, LedgerError, Outcome, PreparedCommand};
 use crate::placement::Class;
@@ -265,10 +265,12 @@ async fn ensure_allowed(group: &Arc<Group>, prepared: &Arc<PreparedCommand>) -> 
 /// A leader's refusal as the caller gets it.
 async fn explain_refusal(group: &Arc<Group>, request: &v1::AppendRequest, refusal: Refusal) -> Refusal {
     if matches!(refusal.reason, Reason::KeyConflict | Reason::ConditionFailed) {
-        return clearing::name_first_entry(group, &request.journal, refusal).await;
+        let refusal = clearing::name_first_entry(group, &request.journal, refusal).await;
+        return once_placed(group, &request.journal, refusal).await;
     }
     if fate::is_too_late(refusal.reason) {
-        return fate::add_to_refusal(group, request, refusal).await;
+        return once_placed(group, &request.journal, fate::add_to_refusal(group, request, refusal).await)
+            .await;
     }
     // Both may last for hours. Other refusals are over soon, or come when this node's state or disk cannot be relied on.
     if !matches!(refusal.reason, Reason::PlacementUnreachable | Reason::DiskFull) {
@@ -278,6 +280,26 @@ async fn explain_refusal(group: &Arc<Group>, request: &v1::AppendRequest, refusa
         group.refused_for_budget(what);
     }
     unless_known(group, request, group.with_way_on(refusal)).await
+}
+
+/// A refusal that rests on another payment, or else why that payment cannot be relied on yet.
+async fn once_placed(group: &Arc<Group>, journal: &str, refusal: Refusal) -> Refusal {
+    let named = placed::named_by(|name| refusal.metadata.get(name)).collect();
+    placed::wait_for_payments(group, journal, named).await.err().unwrap_or(refusal)
+}
+
+/// Completes the receipts of refused entries, and waits for the payments that they rest on.
+async fn explain_receipts(
+    group: &Arc<Group>,
+    request: &v1::AppendRequest,
+    receipts: &mut [v1::Receipt],
+) -> Result<(), Refusal> {
+    fate::add_to_receipts(group, request, receipts).await;
+    let refusals = receipts.iter().filter_map(|receipt| receipt.refused.as_ref());
+    let named = refusals.flat_map(|refused| placed::named_by(|name| refused.metadata.get(name))).collect();
+    // The request's other entries are booked by now.
+    let unknown = |refusal: Refusal| Refusal::new(Reason::OutcomeUnknown, "", refusal.message);
+    placed::wait_for_payments(group, &request.journal, named).await.map_err(unknown)
 }
 
 /// Refused requests take turns of their own: there may be thousands of them, and they must not delay those that can be carried out.
@@ -360,8 +382,10 @@ async fn into_answer(
                     {
                         Box::pin(clearing::name_first_entries(group, &request.journal, &mut receipts)).await;
                     }
-                    if receipts.iter().any(|receipt| receipt.refused.is_some()) {
-                        Box::pin(fate::add_to_receipts(group, request, &mut receipts)).await;
+                    if receipts.iter().any(|receipt| receipt.refused.is_some())
+                        && let Err(refusal) = Box::pin(explain_receipts(group, request, &mut receipts)).await
+                    {
+                        return Local::Refused(refusal);
                     }
                     Local::Done(v1::AppendResponse {
                         receipts,

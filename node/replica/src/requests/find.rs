@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use futures::FutureExt;
 use prost::Message;
 use tercet_ledger::payment::resolves_hold;
 use tercet_proto::limits::{
@@ -23,7 +24,7 @@ use super::entries::open_source;
 use super::reader::Reader;
 use super::scan::{Day, Scan, Source, Wanted};
 use super::steps::Steps;
-use super::{Forward, refuse};
+use super::{Forward, placed, refuse};
 use crate::ledger::{Term, Unhashed};
 use crate::replica::Replica;
 use crate::replica::search::Index;
@@ -105,10 +106,16 @@ pub async fn find_entries<W: Forward>(
 ) -> Result<Steps<v1::FindEntriesResponse>, W::Refused> {
     let references = references_of(request).map_err(refuse)?;
     let source = open_source(replica, way, &asker, (&request.journal, request.consistency)).await?;
+    let (group, journal) = (source.group.clone(), request.journal.clone());
+    let until_placed = move |found: &v1::FindEntriesResponse| {
+        let (group, journal) = (group.clone(), journal.clone());
+        let seqs: Vec<u64> = found.entries.iter().flat_map(placed::told_by).collect();
+        async move { placed::wait_for_payments(&group, &journal, seqs).await }.boxed()
+    };
     if request.by_name {
         let look_up = move || Ok((seqs_of_names(&source, &references)?, source));
         let (mut seqs, source) = asker.work(look_up).await.map_err(refuse)?;
-        return Ok(Steps::new(asker, move || next_by_name(&source, &mut seqs)));
+        return Ok(Steps::new(asker, move || next_by_name(&source, &mut seqs)).waiting(until_placed));
     }
     let asked = (request.from_date.as_str(), request.to_date.as_str());
     let index = replica.search.for_search(&source.journal, &source.dates);
@@ -127,7 +134,7 @@ pub async fn find_entries<W: Forward>(
         Ok(Search { scan, matching, from_seq, follows_holds, second_scan, period: Some(period) })
     };
     let mut search = asker.work(begin).await.map_err(refuse)?;
-    Ok(Steps::new(asker, move || search.step()))
+    Ok(Steps::new(asker, move || search.step()).waiting(until_placed))
 }
 
 /// Which entries belong to the answer.

@@ -20,7 +20,7 @@ use super::question::Asks;
 use super::reader::{Reader, head_at, show_journal};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, not_a_member, route};
 use super::size::ENTRIES_BYTES_MAX;
-use super::{Forward, Forwarded, refuse};
+use super::{Forward, Forwarded, placed, refuse};
 use crate::doors::Held;
 use crate::ledger::{JOURNALS_AT_ONCE, Journal, Ledger};
 use crate::placement::{Class, Watermarks};
@@ -240,13 +240,17 @@ pub async fn get_entry<W: Forward>(
     let group = group_of_journal(replica, way, asker.caller.hops, &request.journal).await?;
     let held = asker.room(ENTRIES_BYTES_MAX).await.map_err(refuse)?;
     let (shown, journal) = (group.clone(), request.journal.clone());
-    let show = move |point| show_entry(&shown, &journal, &by, point);
+    let show = move |point| show_entry(&shown, &journal, &by, point).map(|(owed, entry)| (Some(owed), entry));
     let asked = Asked { asker, group: &group, journal: Some(&request.journal), wanted };
     // The node that answers has already waited for the placement.
-    let forward = |to| async move { Ok((0, way.read(to, asker.caller.hops, request).await?)) };
+    let forward = |to| async move { Ok((None, way.read(to, asker.caller.hops, request).await?)) };
     let (owed, entry) = read_at(replica, asked, show, forward).await?;
-    let class = group.classes_of(&request.journal).at(owed);
-    group.wait_placed(class, owed, REQUEST_TIMEOUT).await.map_err(refuse)?;
+    if let Some(owed) = owed {
+        let class = group.classes_of(&request.journal).at(owed);
+        group.wait_placed(class, owed, REQUEST_TIMEOUT).await.map_err(refuse)?;
+        let told = placed::told_by(&entry).collect();
+        placed::wait_for_payments(&group, &request.journal, told).await.map_err(refuse)?;
+    }
     let room = held.map(|held| held.shrunk(entry.encoded_len()));
     Ok((entry, room))
 }

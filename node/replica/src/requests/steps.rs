@@ -2,6 +2,7 @@
 //!
 //! Invariants: a step takes a bounded time, so its message may be empty; memory for a message is reserved before it is made.
 
+use futures::future::BoxFuture;
 use prost::Message;
 use tercet_proto::refusal::Refusal;
 
@@ -14,11 +15,15 @@ const STEP_BYTES: usize = 512 << 10;
 /// Makes a message, and tells whether it is the last.
 type Step<M> = Box<dyn FnMut() -> Result<(M, bool), Refusal> + Send>;
 
+/// Ends when a message may be sent.
+type Wait<M> = Box<dyn Fn(&M) -> BoxFuture<'static, Result<(), Refusal>> + Send + Sync>;
+
 /// The messages for one caller.
 pub struct Steps<M> {
     asker: Asker,
     /// None: the stream has ended.
     step: Option<Step<M>>,
+    wait: Option<Wait<M>>,
 }
 
 impl<M: Message + 'static> Steps<M> {
@@ -26,7 +31,15 @@ impl<M: Message + 'static> Steps<M> {
         asker: Asker,
         step: impl FnMut() -> Result<(M, bool), Refusal> + Send + 'static,
     ) -> Self {
-        Self { asker, step: Some(Box::new(step)) }
+        Self { asker, step: Some(Box::new(step)), wait: None }
+    }
+
+    /// Holds each message back until `wait` has ended.
+    pub(super) fn waiting(
+        self,
+        wait: impl Fn(&M) -> BoxFuture<'static, Result<(), Refusal>> + Send + Sync + 'static,
+    ) -> Self {
+        Self { wait: Some(Box::new(wait)), ..self }
     }
 
     /// The next message, with its reserved memory. None: the stream is complete, or was refused.
@@ -35,6 +48,10 @@ impl<M: Message + 'static> Steps<M> {
         let made = async {
             let room = self.asker.room(STEP_BYTES).await?;
             let ((message, is_last), step) = self.asker.work(move || Ok((step()?, step))).await?;
+            let waiting = self.wait.as_ref().map(|wait| wait(&message));
+            if let Some(waiting) = waiting {
+                waiting.await?;
+            }
             self.step = (!is_last).then_some(step);
             let room = room.map(|room| room.shrunk(message.encoded_len()));
             Ok((message, room))
