@@ -9,6 +9,8 @@ use std::time::Duration;
 pub const MAX_JOURNAL_NAME_BYTES: usize = 64;
 /// Names that begin with this character belong to the system.
 pub const RESERVED_JOURNAL_PREFIX: char = '_';
+/// The journal that drills append to, unless their plan names another. It holds no real money.
+pub const DRILL_PROBE_JOURNAL: &str = "drill_probe";
 /// Most currencies of one journal.
 pub const MAX_CURRENCIES: usize = 16;
 /// Length of a currency code, in bytes: three capital letters (ISO 4217).

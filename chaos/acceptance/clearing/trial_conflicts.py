@@ -10,7 +10,7 @@ from kit import CITY, Cluster, json_lines, wait_for
 from kit.importing import A, B, C, D, back, message, said
 from kit.importing import pay as transfer
 from kit.runbooks import assert_shown
-from kit.settlement import Journal, named, pay
+from kit.settlement import Journal, anyway, named, pay
 from kit.takeover import lose_the_city
 
 
@@ -67,7 +67,7 @@ def trial(dir):
         cap(j, B, 10)
         j.tercet("append", "--file", "-", "--record-refusals", stdin=hold, code=6)
         cap(j, B, 100)
-        assert imported(j, "inbox") == ["RJCT AM04", "ACSP", "ACSP", "PDNG NARR"]
+        assert imported(j, "inbox", *anyway("open-recovery")) == ["RJCT AM04", "ACSP", "ACSP", "PDNG NARR"]
         lines, words = salvage(j, cluster, 6)
         conflicts = dict.fromkeys(["T1", "T2", "hold"], "conflict")
         assert labels(lines) == conflicts | {"post": "conflict", "cover": "new", "before": "new", "T3": "present", "R1": "conflict", "last": "new"}, labels(lines)

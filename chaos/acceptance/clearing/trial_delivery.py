@@ -17,7 +17,7 @@ from kit.delivery import A, B, C, House, last_files
 from kit.iso_messages import wrap
 from kit.receiving_banks import UNKNOWN, Banks, text
 from kit.restores import Backups, Named
-from kit.settlement import Journal, pay
+from kit.settlement import Journal, anyway, pay
 from kit.takeover import lose_the_city
 
 
@@ -147,18 +147,20 @@ def takeover(cluster, dir):
     j.tercet("deliver", "--out", "hasty", "--local", "--class", "city")
     j.check(hasty)
     j.node = lose_the_city(cluster)
+    # Both wait for the recovery, and each goes on after one waiver.
+    assert "a recovery is open" in j.tercet("import", "inbox", "--payload", "full", code=3)[1] and "a recovery is open" in j.deliver(code=3)
 
     fork = j.head() + 1
     for more in (None, j.table((B, C))):
         assert f"--void-from {fork}`" in j.tercet("deliver", "--out", "hasty", "--local", "--class", "city", "--void-from", 1, code=3)[1]
-        j.tercet("import", more or j.message("FIToFICstmrCdtTrf", [j.payment(C, A)]), "--payload", "full")
+        j.tercet("import", more or j.message("FIToFICstmrCdtTrf", [j.payment(C, A)]), "--payload", "full", *anyway("open-recovery"))
     j.tercet("import", "inbox", "--payload", "full")
     assert "HISTORY_FORKED" in j.tercet("deliver", "--out", "hasty", "--local", "--class", "city", code=3)[1]
     assert not list(hasty.out.glob("[!.]*/*"))
     for _ in range(2):
         j.tercet("deliver", "--out", "hasty", "--local", "--class", "city", "--void-from", fork)
         j.check(hasty)
-    assert "--class city" in j.deliver(code=6) and j.banks.accounts() == kept
+    assert "--class city" in j.deliver(*anyway("open-recovery"), code=6) and j.banks.accounts() == kept
     j.deliver("--class", "city")
     j.check()
 
@@ -183,7 +185,7 @@ def restore(dir):
         restored.run_voters()
         restored.registered()
         j.node = restored["a1"]
-        assert "--last-file" in j.deliver(code=3), "a standby may have gone on from this outbox"
+        assert "--last-file" in j.deliver(*anyway("whole-recovery"), code=3), "a standby may have gone on from this outbox"
         asked = ["--last-file", last_files(j.banks)]
         assert f"--void-from {fork}`" in j.deliver(*asked, code=3)
         j.deliver(*asked, "--void-from", fork)

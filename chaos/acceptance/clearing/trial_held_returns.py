@@ -9,7 +9,7 @@ from kit.delivery import A, B
 from kit.held_payments import UETRS, Switch
 from kit.iso_messages import agent, wrap
 from kit.recovery import Clerk
-from kit.settlement import pay
+from kit.settlement import anyway, pay
 
 BY_UETR = wrap("OrgnlUETR", UETRS["parts"])
 WAITS = "PDNG NARR: it may repeat"
@@ -182,7 +182,7 @@ def takeover(dir):
         j.imports(*returns, leaves=60)
         clerk.lose_the_city()
         for file in reversed(returns):
-            j.tercet("import", file)
+            j.tercet("import", file, *anyway("open-recovery"))
         lines = clerk.salvage("--book").values()
         assert j.paid() == 60 and any("may be the same return" in line["why"] for line in lines), lines
 

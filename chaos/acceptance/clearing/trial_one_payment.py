@@ -13,7 +13,7 @@ from kit.held_payments import UETRS, Switch
 from kit.iso_messages import agent, wrap
 from kit.recovery import Clerk
 from kit.relay import FailingRelay
-from kit.settlement import pay
+from kit.settlement import anyway, pay
 
 UETR = UETRS["parts"]
 IDS = wrap("TxId", "T-parts") + wrap("UETR", UETR)
@@ -161,7 +161,7 @@ def takeover(dir):
         by_file.post(("parts", 60), ("parts", 40))
         clerk.lose_the_city()
         by_account.append(entry(("A-2", -100_00), (B, 100_00), key="again"))
-        by_file.tercet("import", by_file.payment("again", IDS))
+        by_file.tercet("import", by_file.payment("again", IDS), *anyway("open-recovery"))
         clerk.salvage("--book")
         assert (by_account.paid(), by_file.paid()) == (100, 100)
         assert any("lost" in name for name in clerk.undecided()), clerk.undecided()

@@ -217,7 +217,8 @@ def delivered_and_prepared(node: Any, dir: Path) -> Journal:
 def continue_clearing(j: Journal, survivor: Any) -> None:
     """The runbook's commands write the same files again on a standby."""
     j.node = survivor
-    assert_shown("tercet deliver", j.on_terminal("deliver", "--out", "standby/", "--last-file", "AAAACNBJ=1,BBBBCNSH=0", "--class", "city"))
+    standby = ("--out", "standby/", "--last-file", "AAAACNBJ=1,BBBBCNSH=0", "--class", "city")
+    assert_shown("tercet deliver", j.on_terminal("deliver", *standby, *anyway("open-recovery")))
     assert j.files("standby/BBBBCNSH") == j.files("outbox/BBBBCNSH")
     assert_shown("settle prepare", j.on_terminal("settle", "prepare", 1, "--out", "rtgs/"))
     assert j.files("rtgs") == j.files("sent")

@@ -14,7 +14,7 @@ from kit.delivery import BANKS, A, B, C, House, last_files
 from kit.importing import declare_banks, mark
 from kit.receiving_banks import Banks
 from kit.restores import Backups, Named
-from kit.settlement import pay
+from kit.settlement import anyway, pay
 
 DELIVERER, WRITER, OPERATOR, OFFICER = "svc/deliver", "svc/gateway-1", "human/clearing.li", "human/sec.wu"
 
@@ -143,7 +143,7 @@ def restored(dir):
         again.run_voters()
         again.registered()
         j.node = again["a1"]
-        j.tercet("import", j.table((A, B)), lost, "--payload", "full")
+        j.tercet("import", j.table((A, B)), lost, "--payload", "full", *anyway("whole-recovery"))
         for outbox in ("out", "spare"):
             assert "--last-file" in j.tercet("deliver", "--out", outbox, code=3)[1]
         asked = ["deliver", "--out", "spare", "--last-file", last_files(j.banks)]

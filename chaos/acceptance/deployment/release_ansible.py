@@ -140,7 +140,7 @@ def fail_back(ops, nodes):
         node.sh(f"test -f /var/lib/tercet/{name}.epoch-1/NODE; test ! -e /run/tercet-rejoin; systemctl is-enabled tercet@{name}")
     assert "the city votes again" in ops.sh(f". ./env\n{failback.strip()} 2>&1")
     assert voters(ops) == set(nodes)
-    (history,) = json.loads(tercet(ops, "status --json"))["unsalvaged"]
+    (history,) = json.loads(tercet(ops, "recovery status --json || true"))["histories"]
     ops.sh(WRITE_OFF.format(history["id"]))
     check_health(ops)
 

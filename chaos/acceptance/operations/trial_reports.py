@@ -92,7 +92,7 @@ def takeover(dir):
         people, remote = People(cluster, dir), cluster["c1"]
         operator = lambda *command: people.may("c1", "li.wei", *command)
         ask = lambda site: operator("rejoin", "--site", site, "--ask", str(dir / "unwritten"), "--reason", "why")[1]
-        tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", "2026-01-05", "--sessions")
+        tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", "2026-01-05", "--class", "city")
         (dir / "access.toml").write_text(TABLE + "[approvals]\ntakeover = 0\n")
         people.succeeds("a1", "sun", "access", "apply", str(dir / "access.toml"))
         for who in ("li.wei", "auditor"):

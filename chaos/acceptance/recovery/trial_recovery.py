@@ -152,6 +152,7 @@ def finish(operator, clients):
 
     limit(NO_FLOOR)
     status = operator.follow()
+    assert "$ tercet" not in operator.tercet("recovery", "run", *operator.endpoint()).stderr, "nothing is left to run"
     limit(0)
     for journal in JOURNALS:
         assert operator.balances(journal) == clients.balances(journal)
@@ -159,7 +160,7 @@ def finish(operator, clients):
     return status
 
 
-@cases(*PLAYS, "0..6", long=["twice", "0..6"], flag="--seeds", covers={"hole": ["recovery status", "recovery write-off"]})
+@cases(*PLAYS, "0..6", long=["twice", "0..6"], flag="--seeds", covers={"hole": ["recovery status", "recovery run", "recovery write-off"]})
 def trial(dir):
     parser = argparse.ArgumentParser()
     parser.add_argument("--seeds", default="hole")

@@ -98,7 +98,7 @@ def sessions(clerk, _):
     clerk.lose_the_city()
     joined.append(pay(A, B, 77))
     moved.tercet("session", "close", 1, *DURING_RECOVERY)
-    moved.tercet("import", "M2.xml", "--any-sender")
+    moved.tercet("import", "M2.xml", "--any-sender", *DURING_RECOVERY)
     capped.tercet("account", "limit", A, "--currency", "CNY", "--floor=-1.00")
 
     clerk.salvage("--book")
@@ -124,8 +124,8 @@ def answers(clerk, _):
     for name, transaction in files.items():
         (journal.dir / f"{name}.xml").write_text(message(name, transaction))
 
-    def imports(name, flag=None):
-        flags = [flag, f"{name}.xml"] if flag else []
+    def imports(name, flag=None, waiver=()):
+        flags = [flag, f"{name}.xml"] if flag else waiver
         (status,) = said(json_lines(journal.tercet("import", f"{name}.xml", "--any-sender", "--json", *flags, code=(0, 6))[0]))
         return status.split()[0]
 
@@ -135,7 +135,7 @@ def answers(clerk, _):
     journal.tercet("day", "cut", "--closing", journal.date, "--next", NEXT_DAY)
     assert [imports("rejected"), imports("rejected", "--reject"), imports("monthly", "--not-repeated")] == ["PDNG", "RJCT", "ACSP"]
     clerk.lose_the_city()
-    assert imports("resent") == "ACSP"
+    assert imports("resent", waiver=DURING_RECOVERY) == "ACSP"
     for _ in range(2):
         clerk.salvage("--book", code=0)
         assert [imports("rejected"), imports("monthly"), clerk.balances("answers")[B]] == ["RJCT", "ACSP", 4_00]

@@ -1,18 +1,35 @@
-"""Six nodes and a journal without flags: no receipt is lost with the city, no single node is needed, and one command goes on without the
-remote site.
+"""Six nodes and a journal without flags: no receipt is lost with the city, three commands lead to the next closed session, no single node
+is needed, and one command goes on without the remote site.
 """
 
 import itertools
+import json
 import re
 import threading
 import time
 
 import pytest
-from kit import CITY, DAY, LOCAL, NEXT_DAY, SIX_NODES, SIX_REMOTE_LINES, Cluster, Load, Refused, Workers, cases, eventually, only_story, wait_for
+from kit import (
+    CITY,
+    DAY,
+    LOCAL,
+    NEXT_DAY,
+    SIX_NODES,
+    SIX_REMOTE_LINES,
+    Cluster,
+    Load,
+    Refused,
+    Workers,
+    cases,
+    eventually,
+    only_story,
+    run_tercet,
+    wait_for,
+)
 from kit.entries import ACCOUNTS
 from kit.iso_messages import agent, wrap
 from kit.settlement import Journal, named
-from kit.takeover import rejoin, take_over
+from kit.takeover import rejoin
 from kit.verdicts import DEGRADED, REFUSED, SAFE, becomes, command
 
 A, B = "AAAACNBJ", "BBBBCNSH"
@@ -75,6 +92,12 @@ class Witnesses(Workers):
             self.accepted.append(f"E{number}")
 
 
+def run_recovery(cluster):
+    done = run_tercet("recovery", "run", "--json", "--endpoint", cluster.endpoints, code=(0, 6), timeout=300)
+    print(done.stderr)
+    return json.loads(done.stdout)
+
+
 def lost_city(dir):
     with Cluster(dir, nodes=SIX_NODES, lines=SIX_REMOTE_LINES) as cluster:
         house, remote = open_house(cluster), cluster["c2"]
@@ -86,7 +109,10 @@ def lost_city(dir):
             in_city = cluster.leader().group().entries
             assert not is_accepted(house, next(told.numbers))
             cluster.kill(*CITY)
-        take_over(remote)
+        (confirm,) = [step["command"].split()[1:] for step in run_recovery(cluster)["next"]]
+        run_tercet(*confirm, timeout=60)
+        house.node = remote
+        house.close(1)
         stored = eventually(lambda: remote.client.read("j"))
         kept = {one.seq: one.chain_hash for one in stored}
         assert told.receipts.items() <= kept.items() and told.shown.items() <= kept.items()
@@ -94,14 +120,19 @@ def lost_city(dir):
         assert len(stored) < in_city, "the city held nothing that the remote site lacked, so the trial has shown nothing"
         assert eventually(lambda: cluster["c1"].client.append("j", ["alone"]))[0].attestation.alone
 
+        assert is_accepted(house, next(told.numbers))
+
         cluster.cut_lines(False)
         for name in CITY:
             done = rejoin(cluster[name], remote.endpoint)
             assert done.returncode == 0, done
             cluster[name].start("--join")
         remote.insist("failback")
-        assert len(becomes(cluster, DEGRADED, geo="accepted")["unsalvaged"]) == 1
-        remote.insist("salvage", *map(str, dir.glob("*.epoch-1")), "--book")
+        becomes(cluster, SAFE)
+        house.close(2)
+        status = json.loads(command(cluster, "recovery", "status", "--json").stdout)
+        assert [one["by"] for one in status["histories"][0]["statements"] if one["by"]] and not status["proven"], status
+        assert run_recovery(cluster)["proven"]
         becomes(cluster, SAFE)
         assert remote.says("verify", "--journal", "j").count(": ok") == len(SIX_NODES)
         return f"{len(told.receipts)} receipts, {len(told.accepted)} ACSP and {len(told.shown)} entries that were read; {in_city - len(stored)} were in the city only"

@@ -35,8 +35,9 @@ ALLOWED = {
     "CreateJournal": {"human/clearing"},
     **dict.fromkeys(OBSERVES, ALL_BUT_CLIENTS),
     **dict.fromkeys(["ReadLog", "ReadCheckpoint", "ReportBackup"], {"svc/backup"}),
-    # It takes a clearing-operator of every journal, and this table has none.
+    # These take a clearing-operator of every journal, and this table has none.
     "RecordSalvage": set(),
+    "ReadOldDirectory": set(),
     "SetAccess": {"human/security"},
     "UseApproval": ALL_BUT_CLIENTS,
 }

@@ -1,7 +1,8 @@
 //! Writes each bank's incoming payments and returns, and what is settled, as numbered files.
 //!
 //! Invariants: a bank gets each booked entry once, whenever a run is killed and whether or not it takes its files away; while the journal
-//! keeps the progress, a file has the same bytes in every outbox; nothing is delivered after a fork until the banks are told what is void.
+//! keeps the progress, a file has the same bytes in every outbox; nothing is delivered after a fork until the banks are told what is void;
+//! no bank gets a file while a recovery is open, unless that is waived.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -31,6 +32,7 @@ mod run;
 mod sort;
 mod targets;
 
+use tercet_ledger::doubts::delivery_during;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
@@ -78,7 +80,7 @@ fn plans<'a>(
     if order.is_local || Mutant::PlansUnread.is_planted() {
         return Ok(None);
     }
-    let facts = journal.delivery.filter(|facts| facts.may_record).ok_or_else(|| {
+    let facts = journal.delivery.clone().filter(|facts| facts.may_record).ok_or_else(|| {
         let why = format!(
             "a delivery must record its progress in the journal {}, which needs the role deliverer. For a copy that no bank collects, give --local and another folder",
             journal.name
@@ -149,6 +151,9 @@ impl Run<'_> {
 pub async fn deliver(context: Context<'_>, order: &Order) -> Result<Delivered, Failure> {
     let Context { journals: client, host } = context;
     let journal = client.journal_to_deliver(&order.journal).await?;
+    if !order.is_local {
+        order.overrides.weigh_recovery(client, &journal, delivery_during).await?;
+    }
     let accounts = client.accounts(&order.journal).await?;
     let folder = Folder::open(&order.out, &journal, order.lock_timeout).await?;
     check_banks(order, &accounts)?;

@@ -4,7 +4,7 @@
 //! - The same payments again book nothing and get their first answers, however the files are named or saved, and whatever has changed since.
 //! - The ledger alone says what repeats a payment.
 //! - Payments are booked in the order of the files, and returns after all payments.
-//! - Nothing is booked or answered in a journal that lacks a rule.
+//! - Nothing is booked or answered in a journal that lacks a rule, or while a recovery is open and that is not waived.
 //! - A message is answered only when the outcome of all its transactions is known.
 //! - Memory does not grow with the number of files: one large file is held at a time, or a few MiB of small ones.
 //!
@@ -67,6 +67,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tercet_iso20022::table::Options;
+use tercet_ledger::doubts::import_during;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 
@@ -190,7 +191,7 @@ impl<'a> Import<'a> {
                 "say whose files these are with --sender ID, or give --any-sender if they may debit any bank",
             ));
         }
-        let settings = match context.journals.get_journal(journal).await {
+        let settings = match context.journals.journal_to_deliver(journal).await {
             Err(error) if is_refused_as(&error, Reason::JournalNotFound) => {
                 let present = Present {
                     journal,
@@ -205,6 +206,7 @@ impl<'a> Import<'a> {
             settings => settings?,
         };
         let books = Books::open(context, settings, order).await?;
+        order.overrides.weigh_recovery(books.client, &books.settings, import_during).await?;
         let rules = Rules { banks: Arc::clone(&books.banks), currencies: books.currencies.clone(), ..rules };
         // Its true payments would be answered with a rejection, and then be booked by the next import.
         if let Some(sender) = order.sender.as_deref().filter(|sender| !books.banks.knows_sender(sender)) {

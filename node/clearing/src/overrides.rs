@@ -133,6 +133,22 @@ impl Overrides {
         Ok(())
     }
 
+    /// Refuses a step while a recovery is open, unless that is named or waived. `journal` is as [`Journals::journal_to_deliver`] gives it,
+    /// and `doubt` makes the step's finding from the recovery's id.
+    pub(crate) async fn weigh_recovery(
+        &self,
+        client: &dyn Journals,
+        journal: &v1::Journal,
+        doubt: fn(&str) -> Option<Finding>,
+    ) -> Result<(), Failure> {
+        let findings =
+            Vec::from_iter(journal.delivery.as_ref().and_then(|facts| doubt(&facts.open_recovery)));
+        self.check(client, journal, &findings).await?;
+        let recorded = self.record(client, journal, &findings).await;
+        recorded
+            .map_err(|error| Failure::from(error).while_doing("the waiver, which needs a clearing operator"))
+    }
+
     /// Whether a step may go on without the remote site. The waiver goes first, and an earlier one counts, too.
     pub async fn may_stay_in_city(
         &self,

@@ -64,6 +64,8 @@ impl Call {
             match method {
                 "SetOperation" => drop(fields.remove("id")),
                 "SetAccess" => drop(fields.remove("follows")),
+                // The node writes these names, from the approval itself.
+                "Takeover" => drop(fields.remove("confirmers")),
                 _ => {}
             }
         }

@@ -231,14 +231,29 @@ impl Ending {
     /// The doubt about taking it during the recovery with this id. None: the id is empty, so no recovery is open.
     #[must_use]
     pub fn recovery_finding(self, recovery: &str) -> Option<Finding> {
-        (!recovery.is_empty()).then(|| Finding {
-            doubt: Doubt::OpenRecovery,
-            subject: format!("{self}{DURING}recovery {recovery}"),
-            message: format!(
-                "a recovery is open, so acknowledged payments may be missing that belong before {self}"
-            ),
-        })
+        let risk = format!("acknowledged payments may be missing that belong before {self}");
+        during(&self.to_string(), recovery, &risk)
     }
+}
+
+/// The doubt about importing files during the recovery with this id. None: the id is empty.
+#[must_use]
+pub fn import_during(recovery: &str) -> Option<Finding> {
+    during("import", recovery, "answers may be missing, and a file could get other ones than its bank has")
+}
+
+/// The same about delivering.
+#[must_use]
+pub fn delivery_during(recovery: &str) -> Option<Finding> {
+    during("delivery", recovery, "payments and files may be missing that the banks have already")
+}
+
+fn during(step: &str, recovery: &str, risk: &str) -> Option<Finding> {
+    (!recovery.is_empty()).then(|| Finding {
+        doubt: Doubt::OpenRecovery,
+        subject: format!("{step}{DURING}recovery {recovery}"),
+        message: format!("a recovery is open, so {risk}"),
+    })
 }
 
 /// The doubt about sealing a date while one of its sessions is not settled.

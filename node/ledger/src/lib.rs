@@ -5,6 +5,7 @@
 //! | [`ledger`] | the state machine: journals, keys, hashes, balances |
 //! | [`placement`] | durability classes: which entries count as acknowledged |
 //! | [`epoch`] | which history of the ledger a node belongs to |
+//! | [`premises`] | whether clearing goes on after a takeover, before the old logs are read |
 //! | [`access`], [`approval`], [`audit`] | who may do what; what others have to approve first; where it is recorded |
 //! | [`level`] | what a cluster may write |
 //! | [`doubts`] | what stops an irreversible step in a production journal, and how it is waived |
@@ -29,4 +30,5 @@ pub mod old_ends;
 #[allow(missing_docs)]
 pub mod payment;
 pub mod placement;
+pub mod premises;
 pub mod records;

@@ -17,6 +17,9 @@ use tercet_storage::mutants::Mutant;
 
 use crate::epoch::{Epoch, Record};
 
+/// Follows the name of a source whose log could not be read.
+pub const UNREADABLE: &str = " (unreadable)";
+
 /// The name of a data directory among the sources of a salvage.
 #[must_use]
 pub fn source_name(node: &str, epoch: u64) -> String {
@@ -152,7 +155,7 @@ pub fn is_proven_salvaged(history: &AbandonedHistory, end: &OldEnd) -> bool {
 /// Whether recording an end would change nothing.
 #[must_use]
 pub fn is_recorded(history: &AbandonedHistory, end: &OldEnd) -> bool {
-    history.ends.iter().any(|known| known.is_same(end) && known.basis >= end.basis)
+    history.ends.iter().any(|known| known.is_same(end) && known.basis >= end.basis && known.tail >= end.tail)
 }
 
 /// Adds an end as an open one, or else keeps the stronger basis. Returns it as it is in the list.
@@ -162,6 +165,7 @@ pub fn merge<'e>(ends: &'e mut Vec<OldEnd>, end: &OldEnd) -> &'e mut OldEnd {
         ends.len() - 1
     });
     let known = &mut ends[at];
+    known.tail = known.tail.max(end.tail);
     if end.basis > known.basis {
         known.basis = end.basis;
         known.stated_by.clone_from(&end.stated_by);

@@ -10,13 +10,16 @@ use std::sync::LazyLock;
 use tercet_base::hex::encode as hex;
 use tercet_ledger::epoch::{Contact, Epoch, Record, Start};
 use tercet_ledger::ledger::{describe_history, history_id};
+pub use tercet_ledger::old_ends::UNREADABLE;
 use tercet_ledger::old_ends::{self, End as _};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
-use tercet_proto::v1::old_end::Basis;
+use tercet_proto::v1::old_end::{Basis, Tail};
 use tercet_proto::v1::salvage_report::Statement;
+use tercet_replica::succession::salvage::OldLog;
+use tercet_replica::succession::tail;
 use tercet_storage::LogPoint;
 use tercet_storage::mutants::Mutant;
 
@@ -25,9 +28,6 @@ use crate::error::Error;
 
 /// The name of a backup among the sources of a salvage.
 pub const BACKUP: &str = "the backup";
-
-/// Follows the name of a source whose log could not be read.
-pub const UNREADABLE: &str = " (unreadable)";
 
 /// Follows the name of a survivor among the unconfirmed sources of a report.
 pub const SURVIVOR: &str = " (restarted survivor)";
@@ -109,6 +109,16 @@ impl Abandoned {
 
     pub fn is_open(&self) -> bool {
         self.is_tracked && self.stored.state() == State::Open
+    }
+
+    /// Whether it is open, and presumed to hold no lost answer. Clearing does not wait for it.
+    pub fn is_presumed(&self) -> bool {
+        self.is_open() && !self.stored.presumed_by.is_empty()
+    }
+
+    /// What a log of this history holds beyond the one that was carried on.
+    pub fn tail_of(&self, log: &OldLog, epoch: Epoch) -> Tail {
+        self.takeover().map_or(Tail::Unread, |takeover| tail::of_old_log(log, epoch, takeover))
     }
 
     pub fn is_closed(&self) -> bool {
@@ -230,10 +240,14 @@ impl Abandoned {
         !is_needless && !evidence.read.iter().any(|read| read.shows(end))
     }
 
-    /// What its verdict rests on without a proof. Empty: it is open, or proven.
+    /// What its verdict rests on without a proof. Empty: clearing waits for it, or it is proven.
     pub fn statements(&self) -> Vec<Statement> {
         let by_closer = |what: &str| vec![Statement { what: what.to_owned(), by: self.stored.by.clone() }];
         match (self.stored.state(), &self.report().evidence) {
+            (State::Open, _) if self.is_presumed() => vec![Statement {
+                what: "the city has answered nothing without the remote site".to_owned(),
+                by: self.stored.presumed_by.join(", "),
+            }],
             (State::Open, _) => Vec::new(),
             (State::WrittenOff, _) => by_closer("the rest cannot be salvaged"),
             (State::Salvaged, Some(evidence)) => evidence.statements.clone(),

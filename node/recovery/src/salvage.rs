@@ -43,7 +43,7 @@ mod tombstones;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tercet_ledger::old_ends::is_proven_salvaged;
+use tercet_ledger::old_ends::{End as _, is_proven_salvaged};
 use tercet_ledger::placement::Voter;
 use tercet_storage::LogPoint;
 use tercet_storage::mutants::Mutant;
@@ -116,8 +116,11 @@ impl<'a> Salvage<'a> {
         self.branches.iter().any(|branch| branch.owner == owner)
     }
 
-    pub fn load(&mut self, sources: Vec<Source>) {
+    pub fn load(&mut self, mut sources: Vec<Source>) {
         let Self { order, all, .. } = *self;
+        for Source { owner, end, log, .. } in &mut sources {
+            end.set_tail(all[*owner].tail_of(log, end.in_epoch()));
+        }
         let mut branches = by_branch(all, sources);
         let takes_any =
             |owner: usize| !(matches!(order.scope, Scope::Only(_)) || order.book && all[owner].is_tracked);

@@ -14,6 +14,7 @@
 //! | `migrated` | the file MIGRATED |
 //! | `history` | the node's epoch, and whether messages of other epochs count |
 //! | `offline` | reads and changes a directory while its node does not run |
+//! | `old_directory` | hands out the files of a directory that a takeover has left behind |
 //! | `older_peers` | refuses the messages of nodes that run at an older level |
 //! | `parts` | checks that NODE, log, index and proofs belong together |
 //! | `processes` | decides which process speaks for a node id after a directory was copied |
@@ -26,6 +27,7 @@ mod history;
 pub mod key;
 pub mod migrated;
 mod offline;
+pub mod old_directory;
 mod older_peers;
 pub mod parts;
 pub mod processes;

@@ -21,6 +21,7 @@ use crate::doors::Doors;
 use crate::drill::Faults;
 use crate::founding::Founding;
 use crate::identity::Identity;
+use crate::identity::old_directory::OldDirectory;
 use crate::metrics::Metrics;
 use crate::raft::network::peers::Peers;
 use crate::raft::runtime::{PANICKED, vital};
@@ -74,6 +75,8 @@ pub struct Node {
     pub(crate) lacks_key: AtomicBool,
     /// What its peers have last reported of its encryption.
     pub(crate) reported_encryption: watch::Sender<EncryptionRecord>,
+    /// The directories that were set aside when it rejoined.
+    pub(crate) kept_directories: Vec<OldDirectory>,
     /// Set when the node is stopping.
     pub stopping: watch::Receiver<bool>,
 }
@@ -89,6 +92,13 @@ impl Node {
     /// Whether it lets no certificate do anything, because its cluster has no access table.
     pub(crate) fn lacks_table(&self) -> bool {
         !self.trial && self.identity.certs().is_some() && self.access.borrow().is_none()
+    }
+
+    /// The directories of abandoned epochs on its machine, each as its status shows it.
+    pub(crate) fn old_directories(&self) -> impl Iterator<Item = (v1::OldDirectory, OldDirectory)> {
+        let all =
+            OldDirectory::fenced(&self.identity).into_iter().chain(self.kept_directories.iter().cloned());
+        all.filter_map(|directory| Some((directory.describe()?, directory)))
     }
 
     /// Runs a task that the node cannot do without. If it panics, the node ends.

@@ -44,6 +44,7 @@ use crate::doors::{Doors, Doorway};
 use crate::drill::Faults;
 use crate::founding::Founding;
 use crate::identity::migrated::Migrated;
+use crate::identity::old_directory::OldDirectory;
 use crate::identity::{Drawn, Identity, format, key};
 use crate::metrics::Metrics;
 use crate::node::{Events, Node};
@@ -249,8 +250,16 @@ impl Server {
         attach::attach_stores(&log, &identity, &offload);
         let (stopping, stop) = watch::channel(false);
         let founding = Founding::new(trial && !joins);
+        let kept_directories = OldDirectory::beside(&dir, &keys);
         let node = match build_node(topology, name, identity, opened, descriptors, clock, stop).await {
-            Ok(node) => crate::rpc::with_assessor(Node { trial, founding, overwrites, unencrypted, ..node }),
+            Ok(node) => crate::rpc::with_assessor(Node {
+                trial,
+                founding,
+                overwrites,
+                unencrypted,
+                kept_directories,
+                ..node
+            }),
             Err(error) => return Err(given_up(&log, &dir, error)),
         };
         for (peer, distance) in distances {
@@ -403,6 +412,7 @@ async fn build_node(
         unencrypted: false,
         lacks_key: false.into(),
         reported_encryption: watch::Sender::default(),
+        kept_directories: Vec::new(),
         stopping,
     })
 }

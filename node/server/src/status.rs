@@ -187,6 +187,7 @@ impl Node {
             fault: fault.unwrap_or_default(),
             certificate,
             unfenced,
+            old_directories: self.old_directories().map(|(shown, _)| shown).collect(),
             unsalvaged: crate::requests::abandoned::unsalvaged(self),
             backup,
             now_us: (self.params.clock)(),

@@ -97,6 +97,7 @@ const LAYERS: &[&str] = &[
     "doubts",
     "likeness",
     "ledger",
+    "premises",
     "access",
     "approval",
     "audit",

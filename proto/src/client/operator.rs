@@ -178,6 +178,18 @@ impl Client {
         .await
     }
 
+    /// Lists the files of a node's old data directory, or reads a piece of one.
+    #[doc(hidden)]
+    pub async fn read_old_directory(
+        &self,
+        request: v1::ReadOldDirectoryRequest,
+    ) -> Result<v1::ReadOldDirectoryResponse, ClientError> {
+        self.run(Call::read(None, Prefer::Any), request, |channel, request| async move {
+            admin(channel).read_old_directory(request).await
+        })
+        .await
+    }
+
     /// Closes an abandoned history although entries may be missing.
     #[doc(hidden)]
     pub async fn write_off_history(

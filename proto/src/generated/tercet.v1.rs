@@ -861,8 +861,8 @@ pub struct Journal {
 }
 /// Nested message and enum types in `Journal`.
 pub mod journal {
-    /// What a deliverer has to know before it writes a file.
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    /// What an import or a delivery has to know before it writes a file.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Delivery {
         /// Whether the access table lets the caller record the progress of deliveries.
         #[prost(bool, tag = "1")]
@@ -873,6 +873,9 @@ pub mod journal {
         /// The last entry that the newest restore has kept. Absent: the journal was never restored.
         #[prost(uint64, optional, tag = "3")]
         pub restored_seq: ::core::option::Option<u64>,
+        /// As in TopologyInfo, but from the node that answers this read. Import and delivery wait while it is set.
+        #[prost(string, tag = "4")]
+        pub open_recovery: ::prost::alloc::string::String,
     }
 }
 /// Totals of one account in one currency, in minor units; 128-bit decimal strings.
@@ -1158,6 +1161,8 @@ pub struct OldEnd {
     pub stated_by: ::prost::alloc::string::String,
     #[prost(enumeration = "old_end::State", tag = "10")]
     pub state: i32,
+    #[prost(enumeration = "old_end::Tail", tag = "11")]
+    pub tail: i32,
 }
 /// Nested message and enum types in `OldEnd`.
 pub mod old_end {
@@ -1251,6 +1256,49 @@ pub mod old_end {
                 "OPEN" => Some(Self::Open),
                 "SALVAGED" => Some(Self::Salvaged),
                 "WRITTEN_OFF" => Some(Self::WrittenOff),
+                _ => None,
+            }
+        }
+    }
+    /// What the logs hold beyond those that the takeover has carried on. Level 6.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Tail {
+        /// Nobody could read it.
+        Unread = 0,
+        /// Nothing that can have been answered without the remote site, if every journal had class geo.
+        Unanswered = 1,
+        /// A change of the cluster, such as one that let the city go on alone.
+        Answered = 2,
+    }
+    impl Tail {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unread => "UNREAD",
+                Self::Unanswered => "UNANSWERED",
+                Self::Answered => "ANSWERED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNREAD" => Some(Self::Unread),
+                "UNANSWERED" => Some(Self::Unanswered),
+                "ANSWERED" => Some(Self::Answered),
                 _ => None,
             }
         }
@@ -4309,12 +4357,29 @@ pub struct NodeStatus {
     /// The median duration of the last three flushes of its log, or of its probes while the log is idle, in microseconds. 0: not known.
     #[prost(uint64, tag = "141")]
     pub flush_us: u64,
-    /// The abandoned histories that are neither salvaged nor written off. They are not in `warnings`, because the node itself is sound.
+    /// The abandoned histories that are open, and not presumed complete. They are not in `warnings`, because the node itself is sound.
     #[prost(message, repeated, tag = "142")]
     pub unsalvaged: ::prost::alloc::vec::Vec<UnsalvagedHistory>,
+    /// Its own directory while it is fenced, and those that `tercet rejoin` has kept beside it.
+    #[prost(message, repeated, tag = "143")]
+    pub old_directories: ::prost::alloc::vec::Vec<OldDirectory>,
     /// It was started with `--trial`: its cluster is not for real money.
     #[prost(bool, tag = "150")]
     pub trial: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OldDirectory {
+    /// The last part of its path.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Hex.
+    #[prost(string, tag = "2")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The epoch of its logs. The id has 16 bytes.
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub epoch_id: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnsalvagedHistory {
@@ -5314,6 +5379,12 @@ pub struct TakeoverPlan {
     /// The asked node. `journals` are as it has applied them.
     #[prost(string, tag = "43")]
     pub node: ::prost::alloc::string::String,
+    /// No answer is missing if the premises hold. Then clearing goes on at once, in the name of those who confirm.
+    #[prost(bool, tag = "44")]
+    pub nothing_missing: bool,
+    /// The first journals whose class is city, so that their last entries may be missing.
+    #[prost(string, repeated, tag = "45")]
+    pub city_journals: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The log of a node that answers, and belongs to the same history as the survivors.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5397,6 +5468,10 @@ pub struct TakeoverRequest {
     /// In place of everything else: these nodes, which a takeover has given up, will never run again. The alarm about them ends.
     #[prost(string, repeated, tag = "40")]
     pub destroyed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Who confirms the plan's premises, in at most 1,000 bytes. With TLS, the node puts the caller and the approvers here. No approval covers
+    /// this field. From level 6 on it becomes a part of the takeover record. Without a name, clearing waits for the salvage.
+    #[prost(string, repeated, tag = "41")]
+    pub confirmers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeoverResponse {
@@ -5511,6 +5586,10 @@ pub struct AbandonedHistory {
     /// It was abandoned at level 5 or later, so the name of a directory says nothing about its end.
     #[prost(bool, tag = "14")]
     pub needs_ends: bool,
+    /// Only in the answer of GetRecovery, for an open history that is presumed to hold no lost answer: who has confirmed the premises of its
+    /// takeover. Clearing does not wait for such a history.
+    #[prost(string, repeated, tag = "15")]
+    pub presumed_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `AbandonedHistory`.
 pub mod abandoned_history {
@@ -5662,6 +5741,45 @@ pub mod salvage_report {
 pub struct RecordEndRequest {
     #[prost(message, optional, tag = "1")]
     pub end: ::core::option::Option<OldEnd>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadOldDirectoryRequest {
+    /// As in that node's NodeStatus.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub directory: ::prost::alloc::string::String,
+    /// Asks for a piece of this file. Empty: asks for the list of files.
+    #[prost(string, tag = "3")]
+    pub file: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub offset: u64,
+    /// For the list: 32 random bytes, under which the key of an encrypted directory is wrapped.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub wrapping_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadOldDirectoryResponse {
+    /// The node's identity, its log and its archive.
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<read_old_directory_response::File>,
+    /// With the list of an encrypted directory: the file KEY for its copy. If the node cannot open the directory, it is the directory's own.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key_file: ::prost::bytes::Bytes,
+    /// 1 MiB from the offset, or the rest of the file. It is left out if all its bytes are zero.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub piece: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `ReadOldDirectoryResponse`.
+pub mod read_old_directory_response {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct File {
+        /// Its path in the directory.
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(uint64, tag = "2")]
+        pub size: u64,
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecordSalvageRequest {
@@ -6295,6 +6413,32 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("tercet.v1.Admin", "RecordEnd"));
             self.inner.unary(req, path, codec).await
         }
+        /// The files of a data directory that a takeover has left on a node, as they are stored. Asked of a member of the present epoch, which
+        /// judges the caller and asks that node. Needs the role clearing-operator for the journals "\*".
+        pub async fn read_old_directory(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadOldDirectoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadOldDirectoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Frugal::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Admin/ReadOldDirectory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Admin", "ReadOldDirectory"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Closes a history although entries may be missing. It is approved like a takeover.
         pub async fn write_off_history(
             &mut self,
@@ -6773,6 +6917,15 @@ pub mod admin_server {
             request: tonic::Request<super::RecordEndRequest>,
         ) -> std::result::Result<
             tonic::Response<super::AbandonedHistory>,
+            tonic::Status,
+        >;
+        /// The files of a data directory that a takeover has left on a node, as they are stored. Asked of a member of the present epoch, which
+        /// judges the caller and asks that node. Needs the role clearing-operator for the journals "\*".
+        async fn read_old_directory(
+            &self,
+            request: tonic::Request<super::ReadOldDirectoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadOldDirectoryResponse>,
             tonic::Status,
         >;
         /// Closes a history although entries may be missing. It is approved like a takeover.
@@ -7687,6 +7840,51 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RecordEndSvc(inner);
+                        let codec = crate::codec::Frugal::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tercet.v1.Admin/ReadOldDirectory" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadOldDirectorySvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ReadOldDirectoryRequest>
+                    for ReadOldDirectorySvc<T> {
+                        type Response = super::ReadOldDirectoryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadOldDirectoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::read_old_directory(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadOldDirectorySvc(inner);
                         let codec = crate::codec::Frugal::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -156,7 +156,7 @@ impl House<'_> {
         // Once a new hold has timed out, the inherited ones are overdue by every clock.
         self.wait_for_ends(&[fresh]).await?;
         self.post(&paid, &inherited[0]).await?;
-        self.finish_recovery().await?;
+        self.finish_recovery(&inherited).await?;
         self.holds.borrow_mut().extend(inherited);
         if self.draw(3) > 0 {
             self.collect(&city)?;

@@ -197,8 +197,8 @@ impl House<'_> {
         Ok(())
     }
 
-    /// Lets the inherited holds time out: an operator either releases them, or closes the abandoned history.
-    pub(super) async fn finish_recovery(&self) -> Result<(), Unmet> {
+    /// Lets the inherited holds time out: an operator releases them, or only closes the abandoned history. Delivery waits for that.
+    pub(super) async fn finish_recovery(&self, inherited: &[Hold]) -> Result<(), Unmet> {
         if self.draw(2) == 0 {
             let amendment = v1::Amendment { release_inherited_holds: true, ..Default::default() };
             let release = v1::Entry {
@@ -206,7 +206,8 @@ impl House<'_> {
                 ..entry("release".into(), Kind::Amendment)
             };
             self.count("releases of inherited holds");
-            return self.append_as(OPERATORS[0], &release).await.map(drop).map_err(blocked("a release"));
+            self.append_as(OPERATORS[0], &release).await.map_err(blocked("a release"))?;
+            self.wait_for_ends(inherited).await?;
         }
         loop {
             if let Some(command) = self.write_off()

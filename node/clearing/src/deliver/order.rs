@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tercet_iso20022::table::Options;
 
+use crate::overrides::Overrides;
+
 /// What to deliver.
 #[derive(Debug, Clone, Default)]
 pub struct Order {
@@ -29,6 +31,7 @@ pub struct Order {
     /// Whether the operator has said that the banks collect from this outbox, and have the files that it lacks.
     pub begins: bool,
     pub envelope: bool,
+    pub overrides: Overrides,
     /// How long another run on the same folder is waited for.
     pub lock_timeout: Duration,
 }

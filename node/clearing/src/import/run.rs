@@ -7,6 +7,7 @@ use std::collections::HashSet;
 
 use tercet_iso20022::message::{FaultCode, MessageType};
 use tercet_iso20022::read::Form;
+use tercet_ledger::doubts::import_during;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answers::Answers;
@@ -116,6 +117,9 @@ impl Run<'_, '_> {
             if bytes >= GROUP_BYTES || count >= MAX_DRAFTS {
                 self.group(pass, &std::mem::take(&mut group), progress).await?;
                 (bytes, progress, count) = (0, 0, 0);
+                // A long import may outlive a takeover.
+                let journal = self.books.client.journal_to_deliver(&self.books.journal).await?;
+                rules.order.overrides.weigh_recovery(self.books.client, &journal, import_during).await?;
             }
         }
         self.group(pass, &group, progress).await?;

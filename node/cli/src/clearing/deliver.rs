@@ -12,6 +12,7 @@ use tercet_proto::v1::Consistency;
 
 use super::table_args::TableArgs;
 use super::terminal::context;
+use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::{counted, notify, print};
@@ -39,7 +40,7 @@ is taken back, and a status file when a session is settled. Banks may take their
 run waits for the first. The journal records each batch, so another machine continues with the same files. That needs the role deliverer,
 and --begin or --last-file for the first run on a folder. --local needs neither.
 
-Exit code 3: one of those is missing, or a takeover or a restore has given up delivered entries or their record. 6: delivery has stopped
+Exit code 3: one of those is missing, a recovery is open, or a takeover or a restore has given up delivered entries or their record. 6: delivery has stopped
 where a bank would lack customers or files, or entries wait for a site. 1: a bank's folder has not taken its files; the other banks have
 theirs.")]
 pub(crate) struct DeliverArgs {
@@ -79,6 +80,8 @@ pub(crate) struct DeliverArgs {
     /// Puts a head.001 before each message
     #[arg(long)]
     envelope: bool,
+    #[command(flatten)]
+    anyway: AnywayArgs,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
@@ -126,6 +129,7 @@ pub(crate) async fn deliver(args: DeliverArgs) -> Result<(), Failure> {
         is_local: args.local,
         begins: args.begin,
         envelope: args.envelope,
+        overrides: args.anyway.given()?,
         lock_timeout: args.endpoint.endpoints_and_options()?.1.deadline,
     };
     let Delivered { counts, files, last_seq: seq, waiting, is_recorded, ended } =

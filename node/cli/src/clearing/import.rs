@@ -48,7 +48,7 @@ beside it, and so is a workbook with hidden cells, unread payments or stale form
 PATH itself.
 
 Exit code 0: everything is booked. 6: something is rejected, pending, held back, unreadable or not handled. 2: nothing is booked, and all faults lie
-in the files; with --check, any fault or doubt. 3: the journal is missing, or an upgrade has yet to give it every rule.
+in the files; with --check, any fault or doubt. 3: the journal is missing, a recovery is open, or an upgrade has yet to give it every rule.
 4: an outcome is unknown, and its message has no answer yet: import again.")]
 pub(crate) struct ImportArgs {
     #[command(flatten)]

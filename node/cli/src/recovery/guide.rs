@@ -1,4 +1,4 @@
-//! `tercet recovery`: says where a recovery stands and what to run next, and writes off what cannot be salvaged.
+//! `tercet recovery`: says where a recovery stands, takes the steps that need no judgement, and writes off what cannot be salvaged.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -6,11 +6,13 @@
 //! | `service` | the steps from the loss of a majority to the failback |
 //! | `histories` | the steps that salvage an abandoned history |
 //! | `clearing` | what a clearing house does meanwhile |
+//! | `run` | takes the routine steps |
 //!
 //! [`tercet_recovery::guide`] finds the stage, and these files word it.
 
 mod clearing;
 mod histories;
+mod run;
 mod service;
 mod step;
 
@@ -42,21 +44,33 @@ use crate::recovery::failback::is_as_far_as_safe;
 #[derive(Debug, Subcommand)]
 pub(crate) enum RecoveryCommand {
     /// Says where a recovery stands, what is still missing, and what to run next
+    #[command(after_help = STATUS_HELP)]
     Status(StatusArgs),
+    /// Takes every step of a recovery that needs no judgement and no other machine
+    #[command(after_help = "\
+Examples:
+  tercet recovery run --endpoint a1:7201,b1:7201,c1:7201
+
+It shows the plan of a takeover, writes the request for a site's rejoining, fails back, and salvages. It reads old logs from the nodes that
+have them, which needs the role clearing-operator for all journals. It stops at a decision, or at a step on another machine, and then prints
+what `tercet recovery status` prints. Take that step, and run it again. The commands that it runs write to standard error. The exit code is
+0 when the recovery is finished, and 6 until then.")]
+    Run(StatusArgs),
     /// Closes an abandoned history although acknowledged entries may be missing
     WriteOff(WriteOffArgs),
 }
 
-/// Arguments of `tercet recovery status`.
-#[derive(Debug, Args)]
-#[command(after_help = "\
+const STATUS_HELP: &str = "\
 Examples:
   tercet recovery status --endpoint a1:7201,b1:7201,c1:7201
   tercet recovery status --dir salvage --from s3://bank/ledger --key-file safe.key --json
 
 It changes nothing. Run the commands that it prints, and then run it again. Name a node of each zone as an endpoint. The sources and keys that
 you give are put into those commands. The exit code is 0 when the recovery is finished, and 6 until then. The verdict says whether
-recorded ends prove it, or whose statement it rests on.")]
+recorded ends prove it, or whose statement it rests on.";
+
+/// Arguments of `tercet recovery status` and `tercet recovery run`.
+#[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
     /// A folder with old data directories; may be given several times
     #[arg(long = "dir", value_name = "FOLDER", default_value = "salvage")]
@@ -109,7 +123,8 @@ pub(crate) struct WriteOffArgs {
 /// What the cluster refused. Exit code 6 while a recovery is not finished.
 pub(crate) async fn recovery(command: RecoveryCommand) -> Result<(), Failure> {
     match command {
-        RecoveryCommand::Status(args) => status(args).await,
+        RecoveryCommand::Status(args) => show(look(&args, false).await?, args.json),
+        RecoveryCommand::Run(args) => show(run::run(&args).await?, args.json),
         RecoveryCommand::WriteOff(args) => write_off(args).await,
     }
 }
@@ -143,10 +158,17 @@ impl Situation {
     }
 }
 
-async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
+/// `from_nodes`: see [`Sources::from_nodes`].
+async fn look(args: &StatusArgs, from_nodes: bool) -> Result<Situation, Failure> {
     let (client, certs) = (args.endpoint.connect()?, args.endpoint.certs());
     let mut shell = Shell::new(args.endpoint.endpoints_and_options()?.0.join(","), certs);
-    let sources = Sources { folders: &args.dirs, from: &args.from, offload: &args.offload, keys: &args.keys };
+    let sources = Sources {
+        folders: &args.dirs,
+        from: &args.from,
+        offload: &args.offload,
+        keys: &args.keys,
+        from_nodes,
+    };
     let nodes = match client.topology().await {
         Err(error @ ClientError::Unreachable { .. }) => {
             let url = args.from.first().cloned();
@@ -175,7 +197,11 @@ async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
                 let client = client.without_retries(&client.endpoint_of(&survivor.info))?;
                 shell.approvals = approvals(&client, certs.is_some()).await?;
             }
-            return Ok(Situation::without_leader(service::takeover(&survivor.info.name, takeover, &shell)));
+            let goes_on = matches!(&takeover, Takeover::Possible { plan, .. } if plan.nothing_missing);
+            let mut situation =
+                Situation::without_leader(service::takeover(&survivor.info.name, takeover, &shell));
+            situation.clearing.retain(|_| !goes_on);
+            return Ok(situation);
         }
     };
     // The endpoints may include nodes that go on in an abandoned epoch.
@@ -200,8 +226,11 @@ async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
         failback = None;
     }
     let salvage = histories::salvage(&client, &all, &sources, &views, &shell).await;
-    let clearing = if salvage.is_some() {
-        clearing::meanwhile(&shell, leader.groups.iter().any(|group| group.alone))
+    let is_alone = leader.groups.iter().any(|group| group.alone);
+    let is_presumed = all.iter().any(Abandoned::is_presumed)
+        && all.iter().all(|history| history.is_presumed() || !history.is_open());
+    let clearing = if is_presumed && is_alone || !is_presumed && salvage.is_some() {
+        clearing::meanwhile(&shell, is_alone, !is_presumed)
     } else if all.iter().any(|history| history.is_tracked) {
         clearing::afterwards()
     } else {
@@ -211,13 +240,13 @@ async fn look(args: &StatusArgs) -> Result<Situation, Failure> {
     Ok(Situation { stages: stages.into_iter().flatten().collect(), all: Some(all), clearing })
 }
 
-async fn status(args: StatusArgs) -> Result<(), Failure> {
-    let Situation { stages, all, clearing } = look(&args).await?;
+/// Prints where a recovery stands.
+fn show(Situation { stages, all, clearing }: Situation, is_json: bool) -> Result<(), Failure> {
     let (now, later) = (stages.first(), stages.get(1..).unwrap_or_default());
     let summary = now
         .map_or_else(|| histories::conclusion(all.as_deref().unwrap_or_default()), |now| now.summary.clone());
     let is_proven = now.is_none() && all.iter().flatten().all(Abandoned::is_proven);
-    let text = if args.json {
+    let text = if is_json {
         let steps = |stage: &Stage| stage.steps.iter().map(Step::to_json).collect::<Vec<_>>();
         let later = later
             .iter()

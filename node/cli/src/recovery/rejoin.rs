@@ -208,8 +208,9 @@ async fn fence_and_record(
     let epoch = old.epoch.epoch;
     if let Some((log, owner)) = log.as_ref().zip(abandoned::owner_of(&all, &old.cluster_id, epoch)) {
         let is_final = whole.is_some() && old.epoch.standing == Standing::Fenced;
-        abandoned::record_end(client, &all[owner], of_old_log(log, takeover.cluster_id, epoch), is_final)
-            .await?;
+        let mut end = of_old_log(log, takeover.cluster_id, epoch);
+        end.set_tail(all[owner].tail_of(log, epoch));
+        abandoned::record_end(client, &all[owner], end, is_final).await?;
     }
     Ok(unfenced.map(|error| format!("the node has rejoined, but never start the old directory again, because it could not be fenced: {error}")))
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `given` | chooses and opens the sources that the operator has named |
 //! | `disks`, `backup` | open old data directories, and read a backup as one more old log |
+//! | `nodes` | copies old directories from the nodes that have them |
 //! | `opened` | the open sources, with their checkpoints and temporary files |
 //! | `printer`, `differences`, `summary` | print lines, verdicts, conflicts and sums |
 //! | `receipts` | writes which receipt has become which one |
@@ -16,6 +17,7 @@ mod backup;
 mod differences;
 mod disks;
 mod given;
+mod nodes;
 mod opened;
 mod printer;
 mod receipts;
@@ -31,6 +33,7 @@ use tercet_recovery::abandoned::{self, Abandoned};
 use tercet_recovery::salvage::{Order, Salvage, Scope, Selection, ensure_shown};
 
 pub(super) use self::given::Given;
+pub(super) use self::nodes::on_nodes;
 use self::opened::Opened;
 use self::printer::Printer;
 use self::receipts::Receipts;
@@ -67,8 +70,11 @@ entry has or would get another outcome than it had, if a source is damaged, cut 
 read of a history that is not salvaged.")]
 pub(crate) struct SalvageArgs {
     /// Old data directories, or folders that hold them
-    #[arg(value_name = "DIR", required_unless_present = "from")]
+    #[arg(value_name = "DIR", required_unless_present_any = ["from", "from_nodes"])]
     dirs: Vec<PathBuf>,
+    /// Also reads the old directories that running nodes have: fenced nodes, and those that have rejoined. They are copied to --scratch
+    #[arg(long)]
+    from_nodes: bool,
     /// The cluster's backup, beside the directories or without any; --key-file opens it. Several stores are combined
     #[arg(long, value_name = "URL")]
     from: Vec<String>,
@@ -126,7 +132,7 @@ pub(crate) struct SalvageArgs {
 pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     let urls = args.dirs.extract_if(.., |dir| data_dirs_in(dir).is_empty() && backup::is_backup(dir));
     args.from.extend(urls.map(|url| url.to_string_lossy().into_owned()));
-    let keys = args.keys.load();
+    let mut keys = args.keys.load();
     let single: Vec<PathBuf> = args.dirs.iter().filter(|dir| data_dirs_in(dir).is_empty()).cloned().collect();
     disks::ensure_readable(&single, &keys)?;
     let backups = args.stores.for_tool(&keys)?;
@@ -135,6 +141,15 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     let all = abandoned::all(&client).await?;
     let order = order_of(&client, &args, &all).await?;
     let mut salvage = Salvage::new(&client, &order, &all)?;
+    let _copies = if args.from_nodes {
+        let fetched =
+            nodes::fetch(&client, &all, &|owner| salvage.wants(owner), args.scratch.as_deref()).await?;
+        args.dirs.extend(fetched.dirs.iter().cloned());
+        keys = fetched.keys_with(&keys);
+        Some(fetched)
+    } else {
+        None
+    };
     let given =
         Given { folders: &args.dirs, from: &args.from, keys: &keys, scratch: args.scratch.as_deref() };
     let (backed_up, mut uncompared) = given.offer(&all, &mut salvage).await?;

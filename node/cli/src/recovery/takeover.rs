@@ -11,6 +11,7 @@ use crate::common::approvals::{ApprovalArgs, call};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::{Column, hex, print, table, utc};
+use crate::recovery::abandoned::login_name;
 use crate::recovery::premises::{self, PREMISES};
 use tercet_replica::data_dir::unhex;
 
@@ -103,6 +104,9 @@ pub(crate) async fn takeover(args: TakeoverArgs) -> Result<(), Failure> {
         losses: args.accept_loss,
         approval: None,
         destroyed: args.destroyed.clone(),
+        confirmers: Vec::from_iter(
+            (args.confirm.is_some() && args.endpoint.certs().is_none()).then(login_name),
+        ),
     };
     if args.approval.asks(&args.endpoint, &client, vec![call("Takeover", &request)?]).await? {
         return Ok(());
@@ -172,6 +176,8 @@ fn plan_json(plan: &v1::TakeoverPlan) -> serde_json::Value {
         "signs_of_life": plan.signs_of_life,
         "now_us": plan.now_us,
         "lost_epoch": plan.lost_epoch,
+        "nothing_missing": plan.nothing_missing,
+        "city_journals": plan.city_journals,
         "premises": PREMISES,
         "salvage": SALVAGE,
         "access": ACCESS,
@@ -214,6 +220,18 @@ fn missing(group: &v1::TakeoverGroup, plan: &v1::TakeoverPlan) -> String {
         }
     };
     format!("{geo}; class city: what was acknowledged after entry {} may be missing", group.committed_index)
+}
+
+/// Whether clearing goes on after the takeover.
+fn clearing(plan: &v1::TakeoverPlan) -> String {
+    const WAITS: &str = "import, delivery and the ends of sessions wait until the old logs are salvaged";
+    if plan.nothing_missing {
+        "nothing is missing if the premises hold, so it goes on at once. Whoever confirms or approves this plan states that they hold".into()
+    } else if plan.city_journals.is_empty() {
+        WAITS.into()
+    } else {
+        format!("{WAITS}; these journals have class city: {}", plan.city_journals.join(", "))
+    }
 }
 
 /// The last contact of a group, and what is known of the time since.
@@ -277,7 +295,10 @@ fn describe(plan: &v1::TakeoverPlan, without: &[String]) -> String {
             text += &format!("group {}: {line}\n", group.group);
         }
     }
-    text += &format!("premises: {PREMISES}\nsalvage: {SALVAGE}\naccess: {ACCESS}\n");
+    text += &format!(
+        "premises: {PREMISES}\nclearing: {}\nsalvage: {SALVAGE}\naccess: {ACCESS}\n",
+        clearing(plan)
+    );
     let columns = [Column::Text("journal"), Column::Number("entries"), Column::Text("chain hash")];
     let row =
         |one: &v1::TakeoverJournal| vec![one.journal.clone(), one.seq.to_string(), hex(&one.chain_hash)];

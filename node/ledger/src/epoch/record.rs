@@ -10,7 +10,7 @@
 //! left out u16 count, each: node u64
 //! losses u16 count, each: group u32, after u64
 //! groups u16 count, each: last term u64, last index u64, committed u64, term u64, voters u16 count, each: id u64, contact
-//! confirmed by u32 length, the request (protobuf) if people had to approve it, else nothing
+//! confirmed by u32 length, the request (protobuf) if it has an approval or names who confirms it, else nothing
 //! contact  quorum_us i64, echoed_us i64, geo_acked u64, degrade_after_ms u64 (0: never), degraded_since u64
 //! ```
 
@@ -122,7 +122,7 @@ pub struct Record {
     pub groups: Vec<Start>,
     /// Ends of damaged logs that were given up.
     pub losses: Vec<Loss>,
-    /// The encoded `TakeoverRequest` with its approval. Empty: nobody had to approve it.
+    /// The encoded `TakeoverRequest` with its approval, and the names of those who confirm. Empty: it has neither.
     pub confirmed_by: Vec<u8>,
 }
 

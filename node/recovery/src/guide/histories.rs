@@ -55,6 +55,8 @@ pub fn next<'a>(all: &'a [Abandoned], at_hand: &[AtHand], has_backup: bool) -> O
     if has_evidence || open().any(|(owner, _)| has_work(all, owner, at_hand, has_backup)) {
         return Some(Next::Salvage);
     }
+    // The verdict on a presumed history stands without more sources.
+    let open = || open().filter(|(_, history)| !history.is_presumed());
     let (_, newest) = open().next()?;
     let salvaged = || open().map(|(_, history)| history).filter(|_| has_backup || !at_hand.is_empty());
     let decide = salvaged().find(|history| !history.report().first_pending.is_empty()).map(Next::Decide);

@@ -61,8 +61,9 @@ impl<'a> Run<'a> {
         if !chosen.is_empty() {
             self.ensure_names_exist()?;
         }
-        let with_lost_ends: Vec<usize> =
-            (0..self.all.len()).filter(|owner| self.has_lost_ends(*owner)).collect();
+        let with_lost_ends: Vec<usize> = (0..self.all.len())
+            .filter(|owner| self.has_lost_ends(*owner) || self.ends_presumption(*owner))
+            .collect();
         for owner in &with_lost_ends {
             self.open_again(*owner, 0).await?;
         }
@@ -112,6 +113,12 @@ impl<'a> Run<'a> {
             !is_salvaged(&history.stored, end) && !history.stored.ends.iter().any(|known| known.is_same(end))
         };
         history.is_tracked && lost_records(history, self.branches).flat_map(|lost| &lost.ends).any(is_lost)
+    }
+
+    /// Whether a history is presumed complete, and one of its logs speaks against that.
+    fn ends_presumption(&self, owner: usize) -> bool {
+        let mut ends = self.coverages[owner].report.evidence.iter().flat_map(|evidence| &evidence.ends);
+        self.all[owner].is_presumed() && ends.any(|end| end.tail() != v1::old_end::Tail::Unanswered)
     }
 
     fn has_new_sources(&self, owner: usize) -> bool {

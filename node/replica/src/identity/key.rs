@@ -22,7 +22,8 @@ use super::file::{self, NodeFile};
 use super::{Identity, IdentityError, of_file};
 use crate::data_dir::{hex, unhex};
 
-const NAME: &str = "KEY";
+/// The file's name.
+pub const NAME: &str = "KEY";
 const TEMPORARY: &str = "KEY.new";
 const FIRST_WORDS: &str = "tercet key 1";
 
@@ -107,8 +108,8 @@ impl Stored {
     }
 }
 
-/// Replaces KEY, atomically and durably.
-fn write(dir: &Path, key: &Key, wrappers: &[Key]) -> io::Result<()> {
+/// The content of KEY.
+pub(super) fn text_of(key: &Key, wrappers: &[Key]) -> io::Result<String> {
     let mut lines = String::new();
     for wrapper in wrappers {
         let wrapped = wrap_key(key, wrapper)?;
@@ -117,6 +118,12 @@ fn write(dir: &Path, key: &Key, wrappers: &[Key]) -> io::Result<()> {
         }
         lines += &format!("{} {}\n", wrapper.id(), hex(&wrapped));
     }
+    Ok(format!("{FIRST_WORDS} {}\n{lines}{lines}", key.id()))
+}
+
+/// Replaces KEY, atomically and durably.
+fn write(dir: &Path, key: &Key, wrappers: &[Key]) -> io::Result<()> {
+    let text = text_of(key, wrappers)?;
     let temporary = dir.join(TEMPORARY);
     // What an interrupted command has left may belong to another user.
     drop(std::fs::remove_file(&temporary));
@@ -126,7 +133,7 @@ fn write(dir: &Path, key: &Key, wrappers: &[Key]) -> io::Result<()> {
     if owner.uid() != file.metadata()?.uid() {
         fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
     }
-    file.write_all(format!("{FIRST_WORDS} {}\n{lines}{lines}", key.id()).as_bytes())?;
+    file.write_all(text.as_bytes())?;
     file.sync_all()?;
     durable::rename(&temporary, &dir.join(NAME))
 }

@@ -17,7 +17,7 @@ use super::{IdentityError, of_file};
 use crate::epoch;
 
 /// Reads the owner of a directory from NODE, without opening the directory.
-fn read_apart(dir: &Path) -> Result<NodeFile, IdentityError> {
+pub(super) fn read_apart(dir: &Path) -> Result<NodeFile, IdentityError> {
     let io = |source| IdentityError::Io { dir: dir.to_path_buf(), source };
     super::format::check(dir)?;
     let text = std::fs::read_to_string(dir.join(file::NAME)).map_err(|error| io(of_file("NODE", &error)))?;

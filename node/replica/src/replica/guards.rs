@@ -4,6 +4,7 @@
 
 use futures::future::BoxFuture;
 use tercet_ledger::doubts::Finding;
+use tercet_ledger::premises::{self, Confirmed};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -16,14 +17,17 @@ use super::Replica;
 pub(super) type Assessor =
     Box<dyn Fn(String, Vec<v1::Entry>) -> BoxFuture<'static, Result<Vec<Finding>, Refusal>> + Send + Sync>;
 
+fn unknown() -> Refusal {
+    Refusal::new(Reason::Recovering, "", "this node cannot tell yet whether a recovery is open")
+}
+
 impl Replica {
-    /// The id of the newest abandoned history, while lost entries may be neither salvaged nor written off. Otherwise it is empty.
+    /// The id of the newest abandoned history, while clearing has to wait for one: it is open, and not presumed complete. Otherwise
+    /// it is empty.
     ///
     /// # Errors
     /// RECOVERING while this node cannot tell.
     pub fn open_recovery(&self) -> Result<String, Refusal> {
-        let unknown =
-            || Refusal::new(Reason::Recovering, "", "this node cannot tell yet whether a recovery is open");
         let zero = self.group_zero().ok().filter(|zero| zero.is_opened()).ok_or_else(unknown)?;
         let ledger = zero.state().ledger();
         if ledger.cluster().is_none() || self.is_original(&ledger) {
@@ -34,11 +38,40 @@ impl Replica {
         } else {
             0
         };
-        let is_open = ledger.abandoned().skip(skipped).any(|history| history.state() == State::Open);
-        Ok(ledger.abandoned().last().filter(|_| is_open).map(|newest| newest.id.clone()).unwrap_or_default())
+        let open = ledger.abandoned().skip(skipped).filter(|history| history.state() == State::Open);
+        let confirmed: Vec<Option<Confirmed>> = open.map(premises::confirmed).collect();
+        let newest = ledger.abandoned().last().map(|newest| newest.id.clone()).unwrap_or_default();
+        drop(ledger);
+        for confirmed in confirmed {
+            if !confirmed.map_or(Ok(false), |confirmed| self.holds_in_all_groups(&confirmed))? {
+                return Ok(newest);
+            }
+        }
+        Ok(String::new())
     }
 
-    /// Whether a takeover or a restore may have lost entries that are neither salvaged nor written off. True while this node cannot tell.
+    /// Who has stated that an open history holds no lost answer. Empty: it is closed, or clearing waits for it. The caller holds no ledger.
+    ///
+    /// # Errors
+    /// RECOVERING while this node cannot tell.
+    pub fn presumed_by(&self, history: &v1::AbandonedHistory) -> Result<Vec<String>, Refusal> {
+        match premises::confirmed(history) {
+            Some(confirmed) if self.holds_in_all_groups(&confirmed)? => Ok(confirmed.by),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    fn holds_in_all_groups(&self, Confirmed { record, .. }: &Confirmed) -> Result<bool, Refusal> {
+        for id in 0..self.groups.count() {
+            let group = self.group(id).ok().filter(|group| group.is_opened()).ok_or_else(unknown)?;
+            if !premises::holds_in_group(&group.state().ledger(), id, record, &self.params.geo_policy) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether clearing has to wait for an abandoned history. True while this node cannot tell.
     #[must_use]
     pub fn is_recovery_open(&self) -> bool {
         !self.open_recovery().is_ok_and(|id| id.is_empty())

@@ -38,14 +38,12 @@ pub async fn histories(replica: &Replica) -> Result<Vec<v1::AbandonedHistory>, R
     Ok(zero.state().ledger().abandoned().cloned().collect())
 }
 
-/// The open histories, as far as this node has applied the log.
+/// The open histories that are not presumed complete, as far as this node has applied the log.
 pub fn unsalvaged(node: &Replica) -> Vec<v1::UnsalvagedHistory> {
     let Ok(zero) = node.group_zero() else { return Vec::new() };
-    let open: Vec<_> = {
-        let ledger = zero.state().ledger();
-        let open = ledger.abandoned().filter(|history| history.state() == State::Open);
-        open.map(|history| (history.id.clone(), describe_history(history))).collect()
-    };
+    let mut open: Vec<v1::AbandonedHistory> =
+        zero.state().ledger().abandoned().filter(|history| history.state() == State::Open).cloned().collect();
+    open.retain(|history| !node.presumed_by(history).is_ok_and(|by| !by.is_empty()));
     let concerns_production = !open.is_empty()
         && node
             .groups
@@ -53,13 +51,20 @@ pub fn unsalvaged(node: &Replica) -> Vec<v1::UnsalvagedHistory> {
             .iter()
             .any(|group| group.state().ledger().journals(None).any(Journal::is_production));
     open.into_iter()
-        .map(|(id, description)| v1::UnsalvagedHistory { id, description, concerns_production })
+        .map(|history| v1::UnsalvagedHistory {
+            description: describe_history(&history),
+            id: history.id,
+            concerns_production,
+        })
         .collect()
 }
 
 /// Answers `GetRecovery`.
 pub async fn answer(node: &Replica, request: v1::GetRecoveryRequest) -> Result<v1::Recovery, Refusal> {
     let mut recovery = show(node).await?;
+    for history in &mut recovery.histories {
+        history.presumed_by = node.presumed_by(history)?;
+    }
     if let Some(place) = request.record_at {
         recovery.record = ends::committed_record(node, place.group, place.index).await?;
     }
@@ -133,6 +138,9 @@ pub async fn record_salvage(
     let history = recovery.histories.iter().find(|history| history.id == request.id);
     if let Some((evidence, history)) = report.evidence.as_mut().zip(history).filter(|_| !by.is_empty()) {
         attribute(evidence, history, by);
+    }
+    if let Some(evidence) = &mut report.evidence {
+        evidence.ends.iter_mut().chain(&mut evidence.read).for_each(|end| ends::fit_to_level(node, end));
     }
     let is_fenced =
         recovery.unfenced.is_empty() || history.is_some_and(|history| history.state() == State::Salvaged);

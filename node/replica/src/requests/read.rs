@@ -151,9 +151,9 @@ pub async fn get_journal<W: Forward>(
     let wanted = consistency(request.consistency).map_err(refuse)?;
     let group = group_of_journal(replica, way, asker.caller.hops, &request.name).await?;
     let (shown, name) = (group.clone(), request.name.clone());
-    let with_delivery = request.with_delivery;
+    let open_recovery = request.with_delivery.then(|| replica.open_recovery());
     let show = move |point| {
-        let delivery = with_delivery.then(|| show_delivery(&shown, &name)).transpose()?;
+        let delivery = open_recovery.clone().map(|open| show_delivery(&shown, &name, open?)).transpose()?;
         let has_emergency_policy = shown.has_emergency_policy();
         Ok(v1::Journal { delivery, has_emergency_policy, ..show_journal(&shown, &name, point)? })
     };
@@ -162,13 +162,14 @@ pub async fn get_journal<W: Forward>(
 }
 
 /// The node that the caller is connected to takes `may_record` back, if the access table demands that.
-fn show_delivery(group: &Group, name: &str) -> Result<v1::journal::Delivery, Refusal> {
+fn show_delivery(group: &Group, name: &str, open_recovery: String) -> Result<v1::journal::Delivery, Refusal> {
     let ledger = group.state().ledger();
     let restored = ledger.reborn_at().map(|index| ledger.head_at(name, index)).transpose()?.flatten();
     Ok(v1::journal::Delivery {
         may_record: true,
         epoch: ledger.epoch(),
         restored_seq: restored.map(|head| head.seq),
+        open_recovery,
     })
 }
 

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use prost::Message as _;
 use tercet_ledger::old_ends::{End as _, is_recorded, owner_of};
+use tercet_ledger::premises;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::MAX_GROUPS;
 use tercet_proto::v1;
-use tercet_proto::v1::old_end::{Basis, Record};
+use tercet_proto::v1::old_end::{Basis, Record, Tail};
 use tercet_storage::{ClosedLog, LogError, LogPoint, LogRecord, SegmentLog};
 
 use super::salvage::{OldLog, describe};
+use super::tail;
 use crate::epoch::{Epoch, Standing};
 use crate::ledger::{Command, describe_history};
 use crate::raft::runtime::run_blocking;
@@ -118,14 +120,19 @@ pub(super) async fn find_own(node: &Replica) {
     let groups = 0..node.groups.count();
     let is_intact = log.unsettled_batches() == 0 && !groups.clone().any(|group| log.is_damaged(group));
     let Some(takeover) = state.fenced_by().filter(|_| is_intact && own(node).is_none()) else { return };
-    let read = run_blocking(move || groups.map(|group| last_flushed(&log, group)).collect());
-    let Ok(Some(groups)) = read.await else { return };
+    let (epoch, record) = (state.epoch, takeover.clone());
+    let read = run_blocking(move || {
+        let ends = groups.map(|group| last_flushed(&log, group)).collect::<Option<Vec<_>>>()?;
+        Some((ends, tail::of_own_log(&log, epoch, &record)))
+    });
+    let Ok(Some((groups, tail))) = read.await else { return };
     let end = v1::OldEnd {
         node_id: node.id(),
         node: node.name.clone(),
         incarnation: node.params.incarnation,
         groups,
         basis: Basis::Fenced.into(),
+        tail: tail.into(),
         ..in_epoch(takeover.cluster_id, state.epoch)
     };
     node.fenced_ends.lock().insert(node.id(), end);
@@ -145,6 +152,12 @@ fn is_well_formed(node: &Replica, end: &v1::OldEnd) -> bool {
         && end.groups.len() <= groups
         && end.encoded_len() <= NAMES_BYTES_MAX + groups * RECORD_BYTES_MAX
         && matches!(Basis::try_from(end.basis), Ok(Basis::Seen | Basis::Fenced))
+}
+
+/// Takes out of an end what the cluster's level does not record, and a tail that this version does not know.
+pub(crate) fn fit_to_level(node: &Replica, end: &mut v1::OldEnd) {
+    let is_recorded = node.ensure_level(premises::LEVEL, "").is_ok();
+    end.set_tail(if is_recorded { end.tail() } else { Tail::Unread });
 }
 
 /// Notes the end that another node has told. Every node does, because it may lead later.
@@ -167,22 +180,25 @@ pub async fn record(node: &Replica, end: &v1::OldEnd) -> Result<Option<usize>, R
             "it is not the end of a data directory of this cluster",
         ));
     }
+    let mut end = end.clone();
+    fit_to_level(node, &mut end);
     let zero = node.group_zero()?;
     let (owner, before) = {
         let ledger = zero.state().ledger();
         let owner =
             owner_of(ledger.abandoned(), &end.cluster_id, end.in_epoch()).filter(|_| ledger.records_ends());
         match owner.and_then(|owner| ledger.abandoned().nth(owner)) {
-            Some(history) if !is_recorded(history, end) => (owner, history.clone()),
+            Some(history) if !is_recorded(history, &end) => (owner, history.clone()),
             _ => return Ok(owner),
         }
     };
     let change =
         v1::AbandonedHistory { id: before.id.clone(), ends: vec![end.clone()], ..Default::default() };
+    let was_presumed = node.presumed_by(&before).is_ok_and(|by| !by.is_empty());
     zero.carry_out(&Command::RecordHistory(change.encode_to_vec())).await?;
     let has_opened =
         zero.state().ledger().abandoned().any(|after| after.id == before.id && after.state != before.state);
-    if has_opened {
+    if has_opened || was_presumed && end.tail() != Tail::Unanswered {
         node.event(
             0,
             "history_opened",

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tercet_ledger::premises;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::topology::Role;
@@ -307,6 +308,28 @@ impl<'a> Survey<'a> {
     }
 }
 
+/// The first journals that keep clearing from going on at once, as far as this node has applied the log.
+fn city_journals(node: &Replica, groups: &[v1::TakeoverGroup]) -> Vec<String> {
+    const NAMED_MAX: usize = 20;
+    let mut names = Vec::new();
+    for planned in groups {
+        let Ok(group) = node.group(planned.group) else { continue };
+        let ledger = group.state().ledger();
+        let found = premises::city_journals(&ledger, planned.last_index, planned.committed_index);
+        names.extend(found.take(NAMED_MAX - names.len()).map(str::to_owned));
+    }
+    names
+}
+
+/// Whether the survivors hold all of class `geo` that a group has answered. It foresees what [`premises`] will say of the record.
+fn has_every_receipt(node: &Replica, planned: &v1::TakeoverGroup) -> bool {
+    !planned.unexplained_gap
+        && planned.degrade_after_ms == 0
+        && planned.degraded_since == 0
+        && planned.intact_index.is_none()
+        && node.group(planned.group).is_ok_and(|group| !group.state().ledger().is_alone())
+}
+
 /// Describes a takeover by this node: which nodes it would rest on and give up, and where every group and journal ends. Changes
 /// nothing.
 ///
@@ -334,6 +357,13 @@ pub async fn plan(node: &Replica, request: &v1::PlanTakeoverRequest) -> Result<v
             chain_hash: journal.head().chain_hash.to_vec().into(),
         }));
     }
+    let groups: Vec<_> = (0..node.groups.count()).map(|group| survey.group(group, &chosen)).collect();
+    let city_journals = city_journals(node, &groups);
+    let nothing_missing = node.topology.level() >= premises::LEVEL
+        && chosen.left_out.is_empty()
+        && chosen.losses.is_empty()
+        && city_journals.is_empty()
+        && groups.iter().all(|group| has_every_receipt(node, group));
     let accepted = |loss: &Loss| v1::AcceptedLoss { group: loss.group, after_index: loss.after };
     Ok(v1::TakeoverPlan {
         plan_hash: chosen.plan_hash().to_vec().into(),
@@ -342,8 +372,10 @@ pub async fn plan(node: &Replica, request: &v1::PlanTakeoverRequest) -> Result<v
         lost_zones: chosen.lost_zones.clone(),
         losses: chosen.losses.iter().map(accepted).collect(),
         left_out: chosen.left_out.iter().map(|id| node.name_of(*id)).collect(),
-        groups: (0..node.groups.count()).map(|group| survey.group(group, &chosen)).collect(),
+        groups,
         journals,
+        nothing_missing,
+        city_journals,
         signs_of_life: survey.signs_of_life(&chosen),
         standing: state.standing.as_str().into(),
         now_us: (node.params.clock)(),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use prost::Message as _;
+use tercet_ledger::premises;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
@@ -33,6 +34,8 @@ const ELECTION_PATIENCE: Duration = Duration::from_secs(4);
 /// Time limit for a pledge: a survivor stops its groups and waits for its disk before it answers.
 const PLEDGE_PATIENCE: Duration = Duration::from_secs(8);
 const OPEN_LOOK: Duration = Duration::from_millis(10);
+/// Maximum size of the names of those who confirm.
+const CONFIRMERS_BYTES_MAX: usize = 1_000;
 
 fn fenced() -> Refusal {
     refused("this node is fenced: a later epoch has begun without it").because(Cause::Fenced)
@@ -101,7 +104,7 @@ async fn go_on(node: &Replica, pledged: State, request: &v1::TakeoverRequest) ->
     }
     // The first approval may have expired before all survivors have judged it.
     let is_approved_anew = !request.resume && request.approval.is_some();
-    let confirmed_by = if is_approved_anew { request.encode_to_vec() } else { chosen.confirmed_by };
+    let confirmed_by = if is_approved_anew { confirmation(node, request)? } else { chosen.confirmed_by };
     lead(node, Record { confirmed_by, ..chosen }).await
 }
 
@@ -119,8 +122,19 @@ async fn confirmed(node: &Replica, request: &v1::TakeoverRequest) -> Result<Reco
     }
     logs::judge_losses(node, &chosen.losses)?;
     ensure_lost(&survey, &chosen, request)?;
-    let confirmed_by = if request.approval.is_some() { request.encode_to_vec() } else { Vec::new() };
-    Ok(Record { confirmed_by, ..chosen })
+    Ok(Record { confirmed_by: confirmation(node, request)?, ..chosen })
+}
+
+/// What the record keeps of a request: all of it, if it has an approval or says who confirms it.
+fn confirmation(node: &Replica, request: &v1::TakeoverRequest) -> Result<Vec<u8>, Refusal> {
+    let mut kept = request.clone();
+    kept.confirmers.retain(|name| !name.trim().is_empty() && node.topology.level() >= premises::LEVEL);
+    if kept.confirmers.iter().map(String::len).sum::<usize>() > CONFIRMERS_BYTES_MAX {
+        let why = format!("give names of at most {CONFIRMERS_BYTES_MAX} bytes");
+        return Err(Refusal::new(Reason::RequestMalformed, "confirmers", why));
+    }
+    let is_needed = kept.approval.is_some() || !kept.confirmers.is_empty();
+    Ok(if is_needed { kept.encode_to_vec() } else { Vec::new() })
 }
 
 /// Leads a takeover: all survivors stop and report where their logs end, then the record is fixed on this node's disk. Any other

@@ -4,6 +4,7 @@
 //! forwarded to it, at most one hop, whichever node is asked.
 
 mod members;
+mod old_directory;
 mod recovery;
 
 use std::collections::BTreeSet;
@@ -255,8 +256,11 @@ impl AdminService {
         request: Request<v1::TakeoverRequest>,
     ) -> Result<Response<v1::TakeoverResponse>, Status> {
         let caller = Visitor::of(&request).and_then(|connection| connection.author());
-        approve::ensure_takeover(&self.node, request.get_ref(), caller.as_deref()).map_err(refuse)?;
-        let (node, request) = (self.node.clone(), request.into_inner());
+        let (node, mut request) = (self.node.clone(), request.into_inner());
+        let approvers = approve::ensure_takeover(&node, &request, caller.as_deref()).map_err(refuse)?;
+        if let Some(caller) = caller {
+            request.confirmers = std::iter::once(caller.to_string()).chain(approvers).collect();
+        }
         // Runs in its own task: if the caller gives up, the takeover must continue.
         let done = tokio::spawn(async move { takeover::take_over(&node, &request).await });
         done.await.map_err(|error| refuse(unanswered(&error.to_string())))?.map(Response::new).map_err(refuse)

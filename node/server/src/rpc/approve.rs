@@ -173,6 +173,7 @@ fn position(asked: &Asked, call: &Call) -> Result<usize, Refusal> {
 }
 
 /// Checks the approval of a takeover. There is no majority yet that could write it down, so it becomes a part of the takeover record.
+/// Returns the people who have approved it now.
 ///
 /// # Errors
 /// APPROVAL_NEEDED.
@@ -180,23 +181,25 @@ pub(super) fn ensure_takeover(
     node: &Node,
     request: &v1::TakeoverRequest,
     caller: Option<&str>,
-) -> Result<(), Refusal> {
+) -> Result<Vec<String>, Refusal> {
     // Without TLS nobody can sign, and anybody can replace the table.
     let is_open = node.identity.certs().is_none() && node.topology.security.insecure;
-    let Some(table) = node.access.borrow().clone().filter(|_| !is_open) else { return Ok(()) };
+    let Some(table) = node.access.borrow().clone().filter(|_| !is_open) else { return Ok(Vec::new()) };
     let call = Call::of("Takeover", &request.encode_to_vec())
         .map_err(|error| Refusal::new(Reason::Internal, "", error.to_string()))?;
     let needed = call.needs(table.approvals());
     // One that was begun has been approved, and the node has kept that.
     if needed == 0 || request.resume || (caller.is_some() && has_begun_this_epoch(node, request)) {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let approval = request.approval.as_ref().ok_or_else(|| missing(needed))?;
     let asked = sound(node, &table, approval).map_err(refused)?;
     if caller.is_some() {
         ensure_requester(&asked, caller)?;
     }
-    position(&asked, &call).map(drop)
+    position(&asked, &call)?;
+    let signers = approval.signatures.iter().filter_map(|one| Subject::of(one.certificates.first()?).ok());
+    Ok(signers.map(|subject| subject.name.who.to_string()).collect())
 }
 
 /// Whether this very request has begun the node's epoch. Its approval is for the epoch before; asking again only repeats the answer.
@@ -205,8 +208,9 @@ fn has_begun_this_epoch(node: &Node, request: &v1::TakeoverRequest) -> bool {
     let confirmed = state.record.as_ref().filter(|_| state.standing != Standing::Pledged);
     confirmed.is_some_and(|record| {
         record.plan_hash().as_slice() == request.plan_hash.as_ref()
-            && v1::TakeoverRequest::decode(record.confirmed_by.as_slice())
-                .is_ok_and(|first| first == *request)
+            && v1::TakeoverRequest::decode(record.confirmed_by.as_slice()).is_ok_and(|first| {
+                v1::TakeoverRequest { confirmers: request.confirmers.clone(), ..first } == *request
+            })
     })
 }
 

@@ -62,7 +62,9 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
         // The approval says itself what it is for, and who may use it.
         ("tercet.v1.Admin", "UseApproval") => Act::Observe,
         // See `may_call`.
-        ("tercet.v1.Admin", "ReadLog" | "ReadCheckpoint" | "ReportBackup") => Act::Observe,
+        ("tercet.v1.Admin", "ReadLog" | "ReadCheckpoint" | "ReportBackup" | "ReadOldDirectory") => {
+            Act::Observe
+        }
         ("tercet.v1.Admin", "SetAccess") => Act::Secure,
         ("grpc.health.v1.Health", _) => Act::Enter,
         ("grpc.reflection.v1.ServerReflection" | "grpc.reflection.v1alpha.ServerReflection", _) => Act::Enter,
@@ -78,6 +80,8 @@ fn may_call(table: &Table, who: &Who, path: &str, act: Option<Act>) -> bool {
         {
             table.grants(who, Role::Backup)
         }
+        // An old log may hold journals that the cluster has lost, so only the pattern for all names is enough.
+        Some(Act::Observe) if path.ends_with("/ReadOldDirectory") => table.allows_in(who, Act::Clear, "*"),
         // `ensure_append` looks at the entries.
         Some(Act::Append) if table.allows(who, Act::Deliver) => true,
         act => act.is_some_and(|act| table.allows(who, act)),
@@ -432,6 +436,20 @@ mod tests {
             ] {
                 assert_eq!(may_call(&table, &who, path, act_of(path)), role == "backup", "{role} {path}");
             }
+        }
+    }
+
+    #[test]
+    fn only_a_clearing_operator_of_all_journals_reads_an_old_directory() {
+        let (who, path) = (Who::Service("a".into()), "/tercet.v1.Admin/ReadOldDirectory");
+        for (grant, expected) in [
+            (r#"roles = ["clearing-operator"], journals = ["*"]"#, true),
+            (r#"roles = ["clearing-operator"], journals = ["pay-*"]"#, false),
+            (r#"roles = ["reader", "writer"], journals = ["*"]"#, false),
+            (r#"roles = ["operator", "backup"]"#, false),
+        ] {
+            let table = Table::read(&format!(r#"grants = [{{ who = "svc/a", {grant} }}]"#)).expect("a table");
+            assert_eq!(may_call(&table, &who, path, act_of(path)), expected, "{grant}");
         }
     }
 

@@ -86,6 +86,7 @@ impl v1::admin_server::Admin for AdminService {
         get_recovery(v1::GetRecoveryRequest) -> v1::Recovery;
         record_salvage(v1::RecordSalvageRequest) -> v1::AbandonedHistory;
         record_end(v1::RecordEndRequest) -> v1::AbandonedHistory;
+        read_old_directory(v1::ReadOldDirectoryRequest) -> v1::ReadOldDirectoryResponse;
         write_off_history(v1::WriteOffHistoryRequest) -> v1::AbandonedHistory;
         abort_takeover(v1::AbortTakeoverRequest) -> v1::AbortTakeoverResponse;
         inject_fault(v1::InjectFaultRequest) -> v1::InjectFaultResponse;

@@ -650,6 +650,13 @@ impl v1::admin_server::Admin for Node {
         Err(Status::unimplemented("not used here"))
     }
 
+    async fn read_old_directory(
+        &self,
+        _: Request<v1::ReadOldDirectoryRequest>,
+    ) -> Result<Response<v1::ReadOldDirectoryResponse>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
     async fn read_checkpoint(
         &self,
         _: Request<v1::ReadCheckpointRequest>,

@@ -68,7 +68,7 @@ pub(crate) struct Drill {
 }
 
 fn probe() -> String {
-    "drill_probe".to_owned()
+    tercet_proto::limits::DRILL_PROBE_JOURNAL.to_owned()
 }
 
 const fn max_gap() -> Span {

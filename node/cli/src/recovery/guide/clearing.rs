@@ -14,18 +14,21 @@ pub(super) fn before() -> Vec<Step> {
     vec![stop_calendar()]
 }
 
-/// While a history is open. `is_alone`: the cluster has only one site.
-pub(super) fn meanwhile(shell: &Shell, is_alone: bool) -> Vec<Step> {
+/// While a history is open. `is_alone`: the cluster has only one site. `waits`: the history is not presumed complete.
+pub(super) fn meanwhile(shell: &Shell, is_alone: bool, waits: bool) -> Vec<Step> {
     let class = if is_alone { " --class city" } else { "" };
+    let when = if waits { "When the salvage is done, continue" } else { "Continue" };
     let deliver = Step::run(
-        "Continue delivery from a standby, as a deliverer. Ask each bank for the number of the last file that it has collected.",
+        format!(
+            "{when} delivery from a standby, as a deliverer. Ask each bank for the number of the last file that it has collected."
+        ),
         shell.tercet(&format!("deliver --journal JOURNAL --out DIR --last-file BANK=NUMBER{class}")),
     );
     let instruct = Step::run(
         "Write the instructions of each PREPARED session again, and send only those that the central bank has not taken.",
         shell.tercet("settle prepare SESSION --journal JOURNAL --out DIR"),
     );
-    vec![stop_calendar(), deliver, instruct]
+    waits.then(stop_calendar).into_iter().chain([deliver, instruct]).collect()
 }
 
 /// When every history is closed.

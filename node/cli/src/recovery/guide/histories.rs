@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
+use tercet_proto::views::steering;
 use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, source_name};
 use tercet_recovery::guide::histories::{Next, is_challenged, next};
 use tercet_storage::cipher::WrappingKeys;
@@ -24,7 +25,7 @@ use crate::common::views::NodeView;
 use crate::recovery::abandoned::{UNCERTIFIED, ask_to_confirm, author, findings, statements};
 use crate::recovery::ends;
 use crate::recovery::folders::{Unread, data_dirs_in};
-use crate::recovery::salvage::Given;
+use crate::recovery::salvage::{Given, on_nodes};
 
 const BOOK: &str = "As a clearing-operator, book the lost entries that need no decision.";
 
@@ -37,6 +38,8 @@ pub(super) struct Sources<'a> {
     pub(super) from: &'a [String],
     pub(super) offload: &'a [String],
     pub(super) keys: &'a KeyArgs,
+    /// Whether every open history is read from the nodes that have its directories.
+    pub(super) from_nodes: bool,
 }
 
 fn flags<T: AsRef<str>>(name: &str, values: impl IntoIterator<Item = T>) -> String {
@@ -82,6 +85,22 @@ impl Sources<'_> {
         (folders, at_hand, None)
     }
 
+    /// The directories to read from running nodes, beside those `at_hand`. Once a salvage has used them, every later one needs them.
+    fn on_nodes(&self, all: &[Abandoned], views: &[NodeView], at_hand: &[AtHand]) -> Vec<AtHand> {
+        let has_unfenced = steering(views).is_none_or(|leader| !leader.unfenced.is_empty());
+        let is_wanted = |found: &AtHand| {
+            let (history, name) = (&all[found.owner], source_name(&found.end));
+            if history.is_presumed() {
+                // Nothing is urgent, and with few logs an entry that nobody was answered for would look acknowledged.
+                return !has_unfenced;
+            }
+            let is_copied =
+                at_hand.iter().any(|copy| copy.owner == found.owner && source_name(&copy.end) == name);
+            history.is_open() && (self.from_nodes || history.has_read_by_name(&name) && !is_copied)
+        };
+        on_nodes(views, all).into_iter().map(|directory| directory.found).filter(is_wanted).collect()
+    }
+
     /// The number of entries that closed histories have missed.
     async fn count_overlooked(
         &self,
@@ -104,14 +123,20 @@ pub(super) async fn salvage(
     shell: &Shell,
 ) -> Option<Stage> {
     let loaded = sources.keys.load();
-    let (folders, at_hand, unread) = sources.look(all, &loaded).await;
+    let (folders, mut at_hand, unread) = sources.look(all, &loaded).await;
+    let has_copies = !at_hand.is_empty();
+    let on_nodes = sources.on_nodes(all, views, &at_hand);
+    let from_nodes = if on_nodes.is_empty() { "" } else { " --from-nodes" };
+    at_hand.extend(on_nodes);
     let unseen =
         at_hand.iter().filter(|source| is_challenged(all, source)).map(|source| source_name(&source.end));
     let unseen = unseen.collect::<Vec<_>>().join(", ");
     let (from, keys) = sources.backup_flags();
-    let keys = if keys.is_empty() && sources.has_encrypted_directory() { " --key-file FILE" } else { &keys };
+    let lacks_key = keys.is_empty() && !folders.is_empty() && sources.has_encrypted_directory();
+    let keys = if lacks_key { " --key-file FILE" } else { &keys };
     let given =
         folders.iter().map(|folder| format!(" {}", word(&folder.to_string_lossy()))).collect::<String>()
+            + from_nodes
             + &from;
     let salvage = |more: &str| {
         shell.tercet(&format!("salvage{given}{}{keys} --book{more}", flags("--offload", sources.offload)))
@@ -123,7 +148,7 @@ pub(super) async fn salvage(
     let Some(next) = next(all, &at_hand, !sources.from.is_empty()) else {
         let count = match unread {
             Some(failure) => Err(failure.while_doing("the backup")),
-            None if at_hand.is_empty() => Ok(0),
+            None if !has_copies => Ok(0),
             None => sources.count_overlooked(client, all, &folders, &loaded).await,
         };
         return match count {
@@ -133,7 +158,7 @@ pub(super) async fn salvage(
         };
     };
     let (name, steps) = match next {
-        Next::Salvage => ("salvage", vec![Step::run(BOOK, salvage(""))]),
+        Next::Salvage => ("salvage", vec![Step { is_routine: !lacks_key, ..Step::run(BOOK, salvage("")) }]),
         Next::Decide(history) => {
             let pending = &history.report().first_pending;
             // If nothing waits for --after-target, that flag was given, and the next command needs it again.
@@ -157,15 +182,20 @@ pub(super) async fn salvage(
             ("gather", vec![step])
         }
     };
-    let cause = match all.iter().filter(|history| history.is_open()).count() as u64 {
-        0 => format!("no salvage has read {unseen} to the end"),
-        open => format!("{} not salvaged", counted(open, "history is", "histories are")),
+    let risk = "so acknowledged payments may be missing";
+    let cause = match all.iter().filter(|history| history.is_open() && !history.is_presumed()).count() as u64
+    {
+        0 if unseen.is_empty() => {
+            "clearing goes on, and the old logs can now prove that nothing is missing".to_owned()
+        }
+        0 => format!("no salvage has read {unseen} to the end, {risk}"),
+        open => format!("{} not salvaged, {risk}", counted(open, "history is", "histories are")),
     };
     let unread =
         unread.map(|failure| format!("; the backup is not compared with what was salvaged: {failure}"));
     let unread: String =
         unread.into_iter().chain(unreadable.map(|stage| format!("; {}", stage.summary))).collect();
-    let summary = format!("{cause}, so acknowledged payments may be missing{unread}");
+    let summary = format!("{cause}{unread}");
     Some(Stage { name, summary, steps })
 }
 
@@ -199,7 +229,7 @@ fn overlooked(count: u64, salvage: String) -> Stage {
         "the sources hold {} that the cluster lacks",
         counted(count, "entry or change", "entries or changes")
     );
-    Stage { name: "salvage", summary, steps: vec![Step::run(BOOK, salvage)] }
+    Stage { name: "salvage", summary, steps: vec![Step::run(BOOK, salvage).routine()] }
 }
 
 /// The steps of a write-off. There are none while entries are undecided.
@@ -238,7 +268,8 @@ fn gather(newest: &Abandoned, sources: &Sources<'_>, views: &[NodeView], shell: 
         None => format!("rsync -a OLD-MACHINE:OLD-DATA-DIR {folder}"),
     };
     let why = format!(
-        "Copy every data directory that is left of {}, or name its folder with --dir. --from names the backup.",
+        "Copy every data directory that is left of {}, or name its folder with --dir. --from names the backup. \
+         `tercet recovery run` reads the directories that running nodes have.",
         newest.describe()
     );
     let write_off = write_off(newest, "If no further source is left anywhere, write the rest off.", shell);
@@ -322,6 +353,7 @@ fn outcome(all: &[Abandoned]) -> &'static str {
 fn state_of(history: &Abandoned) -> &'static str {
     match history.stored.state() {
         _ if !history.is_tracked => "not_tracked",
+        State::Open if history.is_presumed() => "presumed",
         State::Open => "open",
         State::Salvaged => "salvaged",
         State::WrittenOff => "written_off",
@@ -363,6 +395,9 @@ pub(super) fn to_lines(history: &Abandoned) -> Vec<String> {
         _ if !history.is_tracked => {
             format!("not tracked; `tercet salvage DIR --history {}` shows what is missing", history.stored.id)
         }
+        State::Open if history.is_presumed() => {
+            "presumed complete until its logs are read; clearing goes on".to_owned()
+        }
         State::Open => "NOT SALVAGED".to_owned(),
         State::Salvaged => format!("salvaged {when}"),
         State::WrittenOff => format!("WRITTEN OFF {when}: {reason}"),
@@ -386,7 +421,7 @@ pub(super) fn to_lines(history: &Abandoned) -> Vec<String> {
         lines.extend(findings(report).map(|finding| format!("  {finding}")));
     }
     // An undecided entry keeps every end open, which says nothing about the sources.
-    let lacks_sources = history.is_open() && history.report().pending == 0;
+    let lacks_sources = history.is_open() && !history.is_presumed() && history.report().pending == 0;
     let open =
         history.stored.ends.iter().filter(|end| lacks_sources && end.state() == v1::old_end::State::Open);
     let open = Vec::from_iter(open.map(source_name).collect::<BTreeSet<_>>());

@@ -92,8 +92,11 @@ pub(super) fn takeover(name: &str, takeover: Takeover, shell: &Shell) -> Stage {
                 format!("systemctl restart tercet@{name}"),
             )
             .on(name, "start");
-            let steps =
-                vec![Step::run("Finish the takeover.", shell.tercet("takeover --resume")).or(vec![restart])];
+            let steps = vec![
+                Step::run("Finish the takeover.", shell.tercet("takeover --resume"))
+                    .routine()
+                    .or(vec![restart]),
+            ];
             return Stage { name: "takeover", summary: format!("{name} has begun a takeover"), steps };
         }
         Takeover::Refused(why) => {
@@ -116,7 +119,8 @@ pub(super) fn takeover(name: &str, takeover: Takeover, shell: &Shell) -> Stage {
     let read = Step::run(
         "Start every node that is left, and read what a takeover gives up.",
         shell.tercet(&format!("takeover --plan{choices}")),
-    );
+    )
+    .routine();
     let why = "Take over only if the other nodes are down for good, or no client can reach them. It cannot be undone.";
     let confirm = Step::run(why, shell.tercet(&format!("takeover --confirm {hash}{choices}"))).decision();
     let mut steps = shell.approved(
@@ -207,6 +211,7 @@ pub(super) fn failback(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shel
                 "Let the nodes vote again. This waits until they have caught up, and exits with 1 if one of them cannot vote safely.",
                 shell.tercet("failback"),
             );
+            let vote = Step { is_routine: joining.iter().all(|view| view.status.is_ok()), ..vote };
             ("failback", "the failback is not complete".to_owned(), stopped.chain([vote]).collect())
         }
         Failback::Fence { unfenced, may_vote } => {
@@ -218,6 +223,7 @@ pub(super) fn failback(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shel
                     "Meanwhile, let the nodes that are back vote.",
                     shell.tercet(&format!("failback {chosen}")),
                 )
+                .routine()
             });
             (
                 "fence",
@@ -242,20 +248,25 @@ fn rejoin(
     let ask = Step::run(
         "Ask for one approval for the whole site.",
         shell.tercet(&format!("rejoin --site {} --reason 'the site is back'", word(site))),
-    );
+    )
+    .routine();
+    let nodes = || absent.iter().filter(|view| view.info.site == site);
+    let has_playbook = Path::new(PLAYBOOK).exists()
+        && Path::new("ansible.cfg").exists()
+        && nodes().any(|view| view.status.is_ok());
+    // It finds the signatures itself, so it can be named before they exist.
+    let playbook = |file: &str| {
+        let approval = if file.is_empty() { String::new() } else { format!(" -e approval={}", word(file)) };
+        let command = format!("ansible-playbook {PLAYBOOK} -e site={}{approval}", word(site));
+        has_playbook.then(|| Step::run("Rejoin the site, fail back, and salvage.", command))
+    };
     let stem = format!("rejoin-{site}-{:.8}-{}", leader.cluster_id, leader.epoch);
     let (file, flags) = match shell.approval(|counts| counts.members, &stem, ask) {
         Approval::Given { file, flags } => (file, flags),
-        Approval::Missing(steps) => return steps,
+        Approval::Missing { file, steps } => return steps.into_iter().chain(playbook(&file)).collect(),
     };
-    let nodes = || absent.iter().filter(|view| view.info.site == site);
-    if Path::new(PLAYBOOK).exists()
-        && Path::new("ansible.cfg").exists()
-        && nodes().any(|view| view.status.is_ok())
-    {
-        let approval = if file.is_empty() { String::new() } else { format!(" -e approval={}", word(&file)) };
-        let why = "Rejoin the site, fail back, and gather the old directories.";
-        return vec![Step::run(why, format!("ansible-playbook {PLAYBOOK} -e site={}{approval}", word(site)))];
+    if let Some(playbook) = playbook(&file) {
+        return vec![playbook];
     }
     let of_node = |view: &&NodeView| {
         let node = &view.info.name;

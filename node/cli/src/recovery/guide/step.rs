@@ -30,6 +30,8 @@ pub(super) struct Step {
     pub(super) node: Option<String>,
     /// Whether a person has to decide first.
     pub(super) is_decision: bool,
+    /// Whether `tercet recovery run` takes it: it is a command of `tercet` that needs no judgement, and no step before it.
+    pub(super) is_routine: bool,
     /// What to do instead. The first one's `why` says when.
     pub(super) otherwise: Vec<Step>,
 }
@@ -45,6 +47,10 @@ impl Step {
 
     pub(super) fn decision(self) -> Self {
         Self { is_decision: true, ..self }
+    }
+
+    pub(super) fn routine(self) -> Self {
+        Self { is_routine: true, ..self }
     }
 
     pub(super) fn or(self, otherwise: Vec<Self>) -> Self {
@@ -85,8 +91,8 @@ pub(super) struct Shell {
 pub(super) enum Approval {
     /// The request's file, and the flags that hand it in. Both are empty if none is needed.
     Given { file: String, flags: String },
-    /// The steps that obtain it.
-    Missing(Vec<Step>),
+    /// The request's file, and the steps that obtain it.
+    Missing { file: String, steps: Vec<Step> },
 }
 
 impl Shell {
@@ -136,7 +142,8 @@ impl Shell {
             );
             Step { action: "sign", ..Step::run(why, format!("tercet approval sign {}", word(&file))) }
         });
-        Approval::Missing((!is_asked).then_some(ask).into_iter().chain(sign).collect())
+        let steps = (!is_asked).then_some(ask).into_iter().chain(sign).collect();
+        Approval::Missing { file, steps }
     }
 
     /// A step that others may have to approve, or else the steps that come before it. An empty `reason`: its command has one.
@@ -157,7 +164,7 @@ impl Shell {
             Approval::Given { flags, .. } => {
                 vec![Step { command: format!("{}{flags}", step.command), ..step }]
             }
-            Approval::Missing(steps) => steps,
+            Approval::Missing { steps, .. } => steps,
         }
     }
 }
