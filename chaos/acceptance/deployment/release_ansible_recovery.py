@@ -1,4 +1,4 @@
-"""With TLS and approvals, at most 15 commands lead from a dead city to a finished recovery. Each is one that Tercet has printed.
+"""With TLS and approvals, at most 10 commands lead from a dead city to a finished recovery. Each is one that Tercet has printed.
 
 The city's nodes are encrypted, and have acknowledged payments that neither the remote site nor the backup holds. In a second disaster one machine
 stays dead at first, and comes back later.
@@ -15,9 +15,9 @@ from kit.installation import declare_accounts, package, payment_line
 from kit.machines import blocks_of, isolate
 from kit.playbooks import BEGIN, PEOPLE, changed, pids, play, set_up, tercet, voters, wait_until_safe
 
-COMMANDS_MAX = 15
+COMMANDS_MAX = 10
 CITY = ("a1", "a2", "b1", "b2")
-STATUS = "tercet recovery status"
+RUN = "tercet recovery run"
 # a1 and c2 get their keys from the playbook.
 KEYS = """
 own_options:
@@ -47,16 +47,19 @@ class Operators:
         return said
 
     def follow(self, advice, code=0):
-        """Runs the commands below "Next:", and returns the last one's output."""
+        """Runs the commands below "Next:", and returns the output of the last one, which ends with `code`."""
         signers = iter(("ops.2", "ops.3"))
         commands = re.findall(r"^ +((?:tercet|ansible-playbook) .*)$", advice.split("Next:")[1].split("Meanwhile")[0], re.MULTILINE)
         assert commands, advice[-3000:]
-        return [self.type(one + (f" --certs certs/{next(signers)}" if " approval sign " in one else ""), code) for one in commands][-1]
+        *first, last = [one + (f" --certs certs/{next(signers)}" if " approval sign " in one else "") for one in commands]
+        for command in first:
+            self.type(command)
+        return self.type(last, code)
 
-    def ask_and_act(self, code=0):
+    def take_over(self):
         """The first advice obtains an approval, and the second uses it."""
-        self.follow(self.type(STATUS, 6))
-        return self.follow(self.type(STATUS, 6), code)
+        for _ in range(2):
+            self.follow(self.type(RUN, 6))
 
 
 def install(ops, nodes):
@@ -114,13 +117,13 @@ def power_returns(ops, nodes, names):
 def first_disaster(ops, nodes):
     safe, lost = lose_city(ops, nodes, "first")
     people = Operators(ops)
-    people.ask_and_act()
+    people.take_over()
     assert booked(ops) == safe
     power_returns(ops, nodes, CITY)
     people.type("mount safe")
-    people.follow(people.ask_and_act())
-    people.type(STATUS)
+    assert "FINISHED: every acknowledged entry is booked" in people.follow(people.type(RUN, 6))
     assert len(people.typed) <= COMMANDS_MAX
+    assert not ops.sh("find /root /tmp -name '*.seg' || true"), "no copy of an old log is left"
     assert booked(ops) == sorted(safe + lost) and voters(ops) == set(nodes)
     return len(people.typed)
 
@@ -130,9 +133,6 @@ def repeat(ops, nodes):
     said = play(ops, "recover.yml -e site=east")
     assert not changed(said) and "every acknowledged entry is booked" in said and pids(nodes) == running
     play(ops, "recover.yml -e site=east --limit ops", refusal="name a site")
-    for name in CITY:
-        key = nodes[name].sh(f"test -f /var/lib/tercet/{name}/KEY; cat /etc/city.key").strip()
-        assert not ops.sh(f"grep -rlF '{key}' /root /tmp || true"), "a node's key stays on the node"
 
 
 def second_disaster(ops, nodes):
@@ -140,20 +140,20 @@ def second_disaster(ops, nodes):
     before = booked(ops)
     safe, lost = lose_city(ops, nodes, "second")
     people = Operators(ops)
-    people.ask_and_act()
+    people.take_over()
     power_returns(ops, nodes, CITY[:-1])
-    assert "salvage --key-file FILE --book" in people.type(STATUS, 6), "the copies of the first disaster are encrypted"
-    said = people.ask_and_act(code=2)
+    said = people.follow(people.type(RUN, 6), code=2)
     playbook = people.typed[-1]
     assert "NOT REACHED: b2" in said and "b2" not in voters(ops), said[-3000:]
-    people.type(re.findall(r"tercet salvage .*", said)[-1], 6)
     assert booked(ops) == sorted(before + safe + lost), "salvage does not wait for the dead machine"
 
     power_returns(ops, nodes, ["b2"])
-    people.follow(people.type(playbook))
-    people.type(STATUS)
+    assert "FINISHED: every acknowledged entry is booked" in people.type(f"{playbook} -e gather=true")
     assert booked(ops) == sorted(before + safe + lost) and voters(ops) == set(nodes)
     assert len(list(ops.home.glob("salvage/*/NODE"))) == 8
+    for name in CITY:
+        key = nodes[name].sh(f"test -f /var/lib/tercet/{name}/KEY; cat /etc/city.key").strip()
+        assert not ops.sh(f"grep -rlF '{key}' /root /tmp || true"), "a node's key stays on the node"
 
 
 @pytest.mark.long

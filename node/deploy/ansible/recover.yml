@@ -1,6 +1,7 @@
 ---
-# After a takeover: rejoins the nodes of a site, fails back, and gathers the old data directories for salvage.
+# After a takeover: rejoins the nodes of a site, fails back, and salvages from the old data directories, which the nodes hand out.
 #   -e site=east -e approval=rejoin-east
+# With -e gather=true it also copies those directories to this machine.
 # Each step is chosen by what the cluster and the machines show, so it can be repeated, for example when another machine is back.
 - name: Find the machines that answer
   # --limit would skip a play for localhost alone.

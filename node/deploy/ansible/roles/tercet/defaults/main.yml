@@ -55,12 +55,12 @@ tercet_prune_environment: {}
 # Where the backup's machine writes the second key of a new backup. Mount a removable disk there.
 tercet_safe_key: "{{ tercet_dir if ansible_connection == 'local' else '/root' }}/safe/safe.key"
 
-# Where recover.yml gathers the old data directories, and the key that it makes for the copies of encrypted ones.
+# Where recover.yml copies the old data directories with -e gather=true, and the key that it makes for the copies of encrypted ones.
 tercet_salvage_dir: "{{ tercet_dir }}/salvage"
 tercet_salvage_key: "{{ tercet_ca | dirname }}/salvage.key"
 # Makes check.yml fail if recover.yml could not log in to copy those directories. The other playbooks only warn.
 tercet_require_gather_login: true
-# If this certificate exists, the command for salvage names it. It needs the roles operator and clearing-operator for all journals.
+# If this certificate exists, recover.yml salvages with it. It needs the roles operator and clearing-operator for all journals.
 tercet_salvage_certs: "{{ tercet_ca | dirname }}/recovery"
 
 # Replaces a prometheus.yml that lacks Tercet's job, and keeps a copy. Otherwise merge /etc/prometheus/tercet/prometheus.yml into yours.

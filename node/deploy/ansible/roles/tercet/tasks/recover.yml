@@ -41,17 +41,18 @@
   delegate_to: localhost
   become: false
 
-- name: Gather what salvage needs
+- name: Copy the old data directories
   ansible.builtin.import_tasks: gather.yml
+  when: gather | default(false) | bool
 
-- name: Report
+- name: Salvage, and report
   run_once: true # noqa: run-once[task]
   delegate_to: localhost
   become: false
   vars:
     salvager: "{{ tercet_salvage_certs if tercet_salvage_certs is exists else tercet_operator_certs }}"
   block:
-    - name: Ask where the recovery stands
+    - name: Take the steps that need no decision
       vars:
         options: "{{ groups.tercet_nodes | map('extract', hostvars) | map(attribute='tercet_options', default='') | join(' ') }}"
         offloads: "{{ options | regex_findall('--offload[ =]+(\\S+)') | unique }}"
@@ -61,38 +62,33 @@
           - "{{ ['--key-file'] | product(keys) }}"
           - "{{ ['--offload'] | product(offloads) }}"
           - --endpoint={{ tercet_endpoints }}
+        # `run` would let every node vote that is back, and not only the named ones.
+        verb: "{{ 'status' if voters is defined else 'run' }}"
       ansible.builtin.command:
-        argv: "{{ [tercet_program, 'recovery', 'status'] + flags | flatten + item }}"
+        argv: "{{ [tercet_program, 'recovery', verb] + flags | flatten + ['--certs=' ~ salvager] }}"
         chdir: "{{ tercet_dir }}"
-      # The first answer is shown. The second has the command for salvage, also while other steps come before it.
-      loop:
-        - ["--certs={{ salvager if tercet_failback.rc == 0 and voters is not defined else tercet_operator_certs }}"]
-        - ["--certs={{ salvager }}", --json]
       register: tercet_recovery
-      changed_when: false
+      changed_when: "'$ tercet salvage' in tercet_recovery.stderr"
       failed_when: tercet_recovery.rc not in [0, 6]
 
     - name: Say what comes next
       vars:
         silent: "{{ groups.tercet_nodes | map('extract', hostvars) | selectattr('tercet_login.unreachable', 'defined') | map(attribute='inventory_hostname') }}"
-        status: "{{ tercet_recovery.results[1].stdout | from_json }}"
+        gathered: "{{ ansible_play_hosts_all | map('extract', hostvars) | selectattr('tercet_gathered.stdout', 'defined') | map(attribute='tercet_gathered.stdout') }}"
         problems:
           - "{{ tercet_failback.stderr_lines[-2:] if tercet_failback.rc != 0 else [] }}"
-          - "{{ ansible_play_hosts_all | map('extract', hostvars, ['tercet_gathered', 'stdout']) | map('from_json') | map(attribute='problems') }}"
+          - "{{ gathered | map('from_json') | map(attribute='problems') }}"
       ansible.builtin.debug:
         msg: |
+          {{ tercet_recovery.stderr }}
           {% for name in silent %}
           NOT REACHED: {{ name }}. Run this again when it is back.
           {% endfor %}
           {% for problem in problems | flatten %}
           NOT DONE: {{ problem }}
           {% endfor %}
-          {{ tercet_recovery.results[0].stdout | replace('Then run this command again.', 'Then run `tercet recovery status`.') }}
-          {% for stage in status.later if stage.stage == 'salvage' %}
-          Salvage need not wait for that:
-            {{ stage.next[0].command }}
-          {% endfor %}
-          {% if not status.finished and tercet_salvage_certs is not exists %}
+          {{ tercet_recovery.stdout | replace('Then run this command again.', 'Then run `tercet recovery run`.') }}
+          {% if tercet_recovery.rc != 0 and tercet_salvage_certs is not exists %}
           Salvage needs the roles operator and clearing-operator for all journals. If you lack them, name another certificate with --certs.
           The example's access table gives them to human/recovery.*.
           {% endif %}
