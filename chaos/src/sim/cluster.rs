@@ -266,7 +266,12 @@ impl Cluster {
 
     /// Proposes a command of group 0. Returns whether it is carried out.
     pub(super) async fn propose(&self, command: &Command) -> bool {
-        let (Some(target), Ok(command)) = (self.leading(0), PreparedCommand::new(command)) else {
+        self.propose_in(0, command).await
+    }
+
+    /// The same in any group.
+    pub(super) async fn propose_in(&self, group: u32, command: &Command) -> bool {
+        let (Some(target), Ok(command)) = (self.leading(group), PreparedCommand::new(command)) else {
             return false;
         };
         let proposed = target.scope.spawn(async move { target.group.propose(Arc::new(command)).await });

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `script` | what a seed decides: the mishap, and how careful the operator is |
 //! | `story` | what happens to the machines |
+//! | `presumed` | the story of a house whose journals have class `geo`, so that clearing goes on without the old disks |
 //! | `operator`, `salvaging` | what the operator does at each stage of the guide |
 //! | `copies` | the old directories, and the operator's copies of them |
 //! | `endings` | a timer that tries to end sessions and dates |
@@ -15,6 +16,7 @@ mod clients;
 mod copies;
 mod endings;
 mod operator;
+mod presumed;
 mod salvaging;
 mod script;
 mod story;
@@ -110,7 +112,7 @@ fn run_script(seed: u64, script: Script, trace_file: Option<&Path>) -> anyhow::R
     };
     let plan = Plan {
         groups: script.groups,
-        geo: GeoPlan::default(),
+        geo: GeoPlan { geo_journal: script.has_geo_journals(), ..GeoPlan::default() },
         takeover: Some(takeover),
         faults: Vec::new(),
         ..Plan::of_seed(seed)
@@ -159,6 +161,13 @@ mod tests {
     #[test]
     fn a_journal_ends_nothing_until_its_lost_session_is_salvaged() {
         assert_recovers(Script { instructs: true, ..Script::plain(Mishap::None) }, Mutant::RecoveryUndoubted);
+    }
+
+    #[test]
+    fn clearing_goes_on_at_once_until_an_old_log_shows_that_the_city_went_on_alone() {
+        for mishap in [Mishap::AllOfClassGeo, Mishap::CityGoesOnAlone] {
+            assert_eq!(run_script(0, Script::plain(mishap), None).unwrap().outcome.violations, [""; 0]);
+        }
     }
 
     #[test]

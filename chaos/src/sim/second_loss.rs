@@ -42,7 +42,7 @@ pub(super) async fn take_back(cluster: &Arc<Cluster>, first: &[Takeover]) -> Res
     gone.iter().filter_map(|id| cluster.node(*id)).for_each(|node| node.kill(PowerLoss::LosesAll));
     cluster.clients_ask(&city);
     let asked = city[usize::try_from(cluster.common.seed % city.len() as u64).unwrap_or(0)];
-    let done = timeout(TAKEOVER, takeover::operate(cluster, asked, lost)).await;
+    let done = timeout(TAKEOVER, takeover::operate(cluster, asked, lost, None)).await;
     done.map_err(|_| format!("second loss: in {TAKEOVER:?} the city does not go on"))?;
     let second = takeover::carried_on(cluster, &[asked]).await?;
     cluster.heal(&remote).await;

@@ -94,7 +94,7 @@ pub(super) async fn take_over(
     }
     cluster.clients_ask(&remote);
     let asked = if plan.race { remote.as_slice() } else { &remote[..1] };
-    let operators = join_all(asked.iter().map(|id| operate(cluster, *id, Epoch::FIRST.number)));
+    let operators = join_all(asked.iter().map(|id| operate(cluster, *id, Epoch::FIRST.number, None)));
     let kills = join_all(plan.kills.iter().map(|step| kill_after(cluster, *step)));
     let asked = async {
         tokio::select! {
@@ -121,12 +121,13 @@ async fn kill_after(cluster: &Arc<Cluster>, (change, pause_ms): (u64, u64)) {
     cluster.start_node(id).await;
 }
 
-/// An operator repeats the request to a node until the node is in an epoch after `lost`.
-pub(super) async fn operate(cluster: &Arc<Cluster>, id: u64, lost: u64) {
+/// An operator repeats the request to a node until the node is in an epoch after `lost`. One with a `name` confirms the premises.
+pub(super) async fn operate(cluster: &Arc<Cluster>, id: u64, lost: u64, name: Option<&'static str>) {
     loop {
         if let Some((scope, replica)) = cluster.node(id).and_then(|node| node.desk()) {
             // The error for a killed node contains a number of the process, so it is replaced by a fixed text.
-            let said = scope.spawn(async move { ask(&replica, lost).await }).await.map_err(|_| "killed");
+            let said =
+                scope.spawn(async move { ask(&replica, lost, name).await }).await.map_err(|_| "killed");
             cluster.trace().event(format_args!("{id} is to take over: {said:?}"));
             if matches!(said, Ok(Ok(_))) {
                 return;
@@ -136,14 +137,16 @@ pub(super) async fn operate(cluster: &Arc<Cluster>, id: u64, lost: u64) {
     }
 }
 
-async fn ask(node: &Replica, lost: u64) -> Result<u64, Refusal> {
+async fn ask(node: &Replica, lost: u64, name: Option<&str>) -> Result<u64, Refusal> {
     let resume = node.epochs.state().epoch.number > lost;
     let plan_hash = if resume {
         bytes::Bytes::new()
     } else {
         takeover::plan(node, &v1::PlanTakeoverRequest::default()).await?.plan_hash
     };
-    let request = v1::TakeoverRequest { plan_hash, resume, city_answers: true, ..Default::default() };
+    let confirmers = Vec::from_iter(name.map(str::to_owned));
+    let request =
+        v1::TakeoverRequest { plan_hash, resume, city_answers: true, confirmers, ..Default::default() };
     Ok(takeover::take_over(node, &request).await?.epoch)
 }
 

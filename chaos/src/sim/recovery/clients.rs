@@ -75,6 +75,8 @@ impl Told {
 impl Recovery<'_> {
     pub(super) async fn open_journals(&self) -> Result<(), Unmet> {
         let connection = self.connect();
+        // Otherwise the story asks for class `geo` with each request that must not be lost.
+        let class = if self.script.has_geo_journals() { DurabilityClass::Geo } else { DurabilityClass::City };
         for name in JOURNALS.into_iter().chain([NETTED]) {
             let amendment =
                 v1::Amendment { hold_timeout_seconds: Some(HOLD_TIMEOUT_SECONDS), ..Default::default() };
@@ -86,8 +88,7 @@ impl Recovery<'_> {
                 name: name.into(),
                 currencies: vec![v1::Currency { code: "CNY".into(), digits: Some(2) }],
                 business_date: amend.business_date.clone(),
-                // The story asks for class `geo` with each request that must not be lost.
-                default_class: DurabilityClass::City.into(),
+                default_class: class.into(),
                 ..Default::default()
             };
             connection.create_journal(request).await.map_err(blocked("creating a journal"))?;
@@ -155,6 +156,27 @@ impl Recovery<'_> {
     pub(super) async fn pay(&mut self, journal: &'static str, class: DurabilityClass, patience: Duration) {
         let entry = self.told.new_payment(Kind::Payment);
         self.pay_with(journal, entry, class, patience).await;
+    }
+
+    /// Pays without patience, and then asks by the payment's UETR, and sends it again under another key. To find it, or to be refused as
+    /// its duplicate, is as good as a receipt.
+    pub(super) async fn pay_and_enquire(&mut self, journal: &'static str, patience: Duration) {
+        let entry = self.told.new_payment(Kind::Payment);
+        let is_acknowledged = self.send(journal, &entry, DurabilityClass::Geo, patience).await.is_some();
+        let connection = self.connect();
+        let references = Vec::from_iter(entry.references.as_ref().map(|references| references.uetr.clone()));
+        let enquiry = v1::FindEntriesRequest { journal: journal.into(), references, ..Default::default() };
+        let found = timeout(patience, connection.find_entries(&enquiry)).await;
+        let is_found = found.is_ok_and(|found| found.is_ok_and(|found| !found.entries.is_empty()));
+        let again = v1::Entry { key: format!("{}-again", entry.key), ..entry.clone() };
+        let is_answered = match timeout(patience, once::append(&connection, journal, again)).await {
+            Ok(Ok(_)) => true,
+            Ok(Err(error)) => error.refusal().is_some_and(|it| it.metadata.contains_key("duplicate_of")),
+            Err(_) => false,
+        };
+        let has_receipt = is_acknowledged || is_found || is_answered;
+        self.count(if has_receipt { "receipts" } else { "unknown outcomes" });
+        self.told.payments.push(Payment { journal, entry, has_receipt });
     }
 
     /// Pays so many times, or up to two times more, in each ordinary journal.

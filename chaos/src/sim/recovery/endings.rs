@@ -4,6 +4,7 @@
 
 use tercet_clearing::ends::{close_entry, cutoff_entry};
 use tercet_clearing::{Journals, once};
+use tercet_proto::refusal::Cause;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_recovery::abandoned::Abandoned;
@@ -24,7 +25,9 @@ impl Recovery<'_> {
     pub(super) async fn try_endings(&mut self, all: &[Abandoned]) -> Result<(), Unmet> {
         // A history that was closed before may have been reopened too recently for another group's leader to know.
         let is_untouched = |history: &Abandoned| {
-            history.stored.state() == State::Open && history.report().sources.is_empty()
+            history.stored.state() == State::Open
+                && !history.is_presumed()
+                && history.report().sources.is_empty()
         };
         if self.has_given_up || !all.iter().any(is_untouched) {
             return Ok(());
@@ -47,6 +50,18 @@ impl Recovery<'_> {
             self.count("endings held back");
         }
         Ok(())
+    }
+
+    /// Closes the open session. False: that is refused because of an open recovery.
+    pub(super) async fn close_session(&self) -> Result<bool, Unmet> {
+        let close = self.endings().await?.swap_remove(0);
+        match once::append(&self.connect(), NETTED, close).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.refusal().is_some_and(|it| it.cause() == Some(Cause::RecoveryOpen)) => {
+                Ok(false)
+            }
+            Err(error) => Err(blocked("closing a session")(error)),
+        }
     }
 
     pub(super) async fn end_day(&self) -> Result<(), Unmet> {

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::copies::source;
 use super::{Recovery, blocked};
 use crate::sim::cluster::Unmet;
+use crate::sim::house::connection::OPERATORS;
 use crate::sim::{members, rejoin, takeover};
 
 /// How often the operator asks the guide before giving up.
@@ -69,7 +70,8 @@ impl Recovery<'_> {
             Service::Down(_, Takeover::Refused(_)) => return Ok(false),
             Service::Down(survivor, Takeover::Begun | Takeover::Possible { .. }) => {
                 self.count("takeovers");
-                takeover::operate(self.cluster, survivor.info.id, survivor.status.as_ref()?.epoch).await;
+                let lost = survivor.status.as_ref()?.epoch;
+                takeover::operate(self.cluster, survivor.info.id, lost, Some(OPERATORS[0])).await;
                 return Ok(false);
             }
         };
@@ -107,10 +109,17 @@ impl Recovery<'_> {
     async fn judge_verdict(&mut self, all: &[Abandoned]) -> Result<(), Unmet> {
         let is_proven = all.iter().all(Abandoned::is_proven);
         self.count(if is_proven { "proven verdicts" } else { "stated verdicts" });
-        self.has_given_up |= !is_proven;
+        let is_presumed =
+            !is_proven && all.iter().all(|history| history.is_proven() || history.is_presumed());
+        self.has_given_up |= !is_proven && !is_presumed;
         let statements: Vec<_> = all.iter().flat_map(Abandoned::statements).collect();
         if statements.iter().any(|statement| statement.by.is_empty()) {
             return Err(format!("verdict: nobody is named for {statements:?}"));
+        }
+        if is_presumed {
+            return self
+                .check(Some("every old node has reported, and the recovery is finished as stated"))
+                .await;
         }
         self.check(is_proven.then_some("the recovery is proven")).await?;
         if !is_proven && self.script.has_whole_sources() {
@@ -143,8 +152,9 @@ impl Recovery<'_> {
             let mut old = node.image();
             let newest = all.last().and_then(Abandoned::takeover).ok_or("blocked: there was no takeover")?;
             old.epoch = old.epoch.fence(newest).unwrap_or(old.epoch);
-            let found = source(all, &old)
+            let mut found = source(all, &old)
                 .ok_or_else(|| format!("blocked: the guide rejoins {}, which has no old log", node.name))?;
+            found.end.set_tail(all[found.owner].tail_of(&found.log, old.epoch.epoch));
             let recorded =
                 abandoned::record_end(&self.connect(), &all[found.owner], found.end, found.log.is_intact())
                     .await;

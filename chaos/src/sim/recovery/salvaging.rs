@@ -89,7 +89,7 @@ impl Recovery<'_> {
     }
 
     /// Returns whether there was anything to copy.
-    fn gather(&mut self, all: &[Abandoned], history: &Abandoned) -> bool {
+    pub(super) fn gather(&mut self, all: &[Abandoned], history: &Abandoned) -> bool {
         let kinds = self.copies.gather(all, history, self.script.is_careless, &mut self.rng);
         kinds.iter().for_each(|kind| self.count(kind));
         !kinds.is_empty()

@@ -19,6 +19,10 @@ pub(super) enum Mishap {
     FormerDirectory,
     /// After its nodes have rejoined, the city is started from snapshots, and takes payments again.
     CityRunsAgain(Moment),
+    /// Nothing: every journal has class `geo`, so the premises of the takeover hold.
+    AllOfClassGeo,
+    /// The same journals, but the city has declared the remote site lost, and nobody there knows.
+    CityGoesOnAlone,
 }
 
 /// When a snapshot was taken.
@@ -75,11 +79,11 @@ impl Script {
         }
     }
 
-    /// Consecutive seeds go through all mishaps.
+    /// Consecutive seeds go through the mishaps. Those of class `geo` share their seeds with two others.
     pub(super) fn of_seed(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0x0072_6563_6f76);
         let plain = Self::plain(MISHAPS[usize::try_from(seed % MISHAPS.len() as u64).unwrap_or(0)]);
-        Self {
+        let script = Self {
             groups: if rng.random_ratio(1, 3) { 2 } else { 1 },
             unit_bytes: if rng.random() { 2 << 10 } else { plain.unit_bytes },
             restarts_survivors: rng.random_ratio(1, 3),
@@ -88,7 +92,17 @@ impl Script {
             has_second_disaster: rng.random_ratio(1, 4),
             is_careless: rng.random_ratio(3, 4),
             ..plain
-        }
+        };
+        let mishap = match script.mishap {
+            Mishap::None if rng.random() => Mishap::AllOfClassGeo,
+            Mishap::LeaderSurvives if rng.random() => Mishap::CityGoesOnAlone,
+            other => other,
+        };
+        Self { mishap, ..script }
+    }
+
+    pub(super) const fn has_geo_journals(self) -> bool {
+        matches!(self.mishap, Mishap::AllOfClassGeo | Mishap::CityGoesOnAlone)
     }
 
     /// Whether every old directory is fenced as its node has left it. Then the verdict has to be proven.

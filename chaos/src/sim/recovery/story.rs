@@ -19,18 +19,21 @@ use crate::sim::cluster::Unmet;
 use crate::sim::node::Image;
 
 const A1: u64 = 1;
-const A2: u64 = 2;
+pub(super) const A2: u64 = 2;
 const B1: u64 = 3;
 const B2: u64 = 4;
-const C1: u64 = 5;
+pub(super) const C1: u64 = 5;
 const SPARE: u64 = 6;
-const CITY: [u64; 4] = [A1, A2, B1, B2];
+pub(super) const CITY: [u64; 4] = [A1, A2, B1, B2];
 
 impl Recovery<'_> {
     pub(super) async fn story(&mut self) -> Result<(), Unmet> {
         self.kill(&[SPARE])?;
         self.cluster.clients_ask(&self.cluster.first_voters());
         self.open_journals().await?;
+        if self.script.has_geo_journals() {
+            return Box::pin(self.presumed_story()).await;
+        }
         let resumed = Box::pin(self.first_disaster()).await?;
         self.pay_again().await?;
         if !resumed.is_empty() {
@@ -56,7 +59,7 @@ impl Recovery<'_> {
         Box::pin(self.end_day()).await
     }
 
-    fn kill(&self, nodes: &[u64]) -> Result<(), Unmet> {
+    pub(super) fn kill(&self, nodes: &[u64]) -> Result<(), Unmet> {
         nodes.iter().try_for_each(|id| self.node(*id).map(|node| node.kill(PowerLoss::LosesAll)))
     }
 
@@ -82,7 +85,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    async fn lead_at(&self, node: u64) {
+    pub(super) async fn lead_at(&self, node: u64) {
         for group in self.cluster.common.groups().filter(|group| self.cluster.leader(*group) != Some(node)) {
             self.cluster.transfer_leader(group, node).await;
         }
@@ -139,7 +142,11 @@ impl Recovery<'_> {
         self.cluster.part(behind, &ahead, -1);
 
         match mishap {
-            Mishap::None | Mishap::LeaderSurvives | Mishap::SurvivorFromCopy => {}
+            Mishap::None
+            | Mishap::LeaderSurvives
+            | Mishap::SurvivorFromCopy
+            | Mishap::AllOfClassGeo
+            | Mishap::CityGoesOnAlone => {}
             Mishap::ZoneFromSnapshots => {
                 self.put_back(before_loss.into_iter().filter(|image| [B1, B2].contains(&image.node)))?
             }
