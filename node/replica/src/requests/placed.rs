@@ -6,16 +6,18 @@
 //! Invariant: only an answer that names such a payment waits, so a journal of class `city` goes on without the remote site.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tercet_ledger::records::is_reserved_key;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
 use super::reader::look_up_in_turn;
-use super::route::REQUEST_TIMEOUT;
 use crate::placement::Class;
 use crate::raft::group::Group;
 
+/// Several round trips to the remote site. A follower cannot tell that the site is away, and a client gives up on a stream that is silent.
+const PATIENCE: Duration = Duration::from_secs(1);
 /// The metadata by which a refusal names the entry that it rests on: the first of two payments, or the end of a hold.
 const NAMING: [&str; 2] = ["seq", "by_seq"];
 
@@ -68,7 +70,7 @@ pub(super) async fn wait_for_payments(
         Ok(newest)
     });
     match newest_waiting.await? {
-        Some(index) => group.wait_placed(Class::Geo, index, REQUEST_TIMEOUT).await,
+        Some(index) => group.wait_placed(Class::Geo, index, PATIENCE).await,
         None => Ok(()),
     }
 }

@@ -249,7 +249,9 @@ pub async fn get_entry<W: Forward>(
     if let Some(owed) = owed {
         let class = group.classes_of(&request.journal).at(owed);
         group.wait_placed(class, owed, REQUEST_TIMEOUT).await.map_err(refuse)?;
-        let told = placed::told_by(&entry).collect();
+        // A seq is a position, as in a range. Delivery and settlement go by those, also without the remote site.
+        let is_by_key = matches!(request.by, Some(v1::get_entry_request::By::Key(_)));
+        let told = placed::told_by(&entry).filter(|_| is_by_key).collect();
         placed::wait_for_payments(&group, &request.journal, told).await.map_err(refuse)?;
     }
     let room = held.map(|held| held.shrunk(entry.encoded_len()));

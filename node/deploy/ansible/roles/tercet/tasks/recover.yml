@@ -74,10 +74,10 @@
     - name: Say what comes next
       vars:
         silent: "{{ groups.tercet_nodes | map('extract', hostvars) | selectattr('tercet_login.unreachable', 'defined') | map(attribute='inventory_hostname') }}"
-        gathered: "{{ ansible_play_hosts_all | map('extract', hostvars) | selectattr('tercet_gathered.stdout', 'defined') | map(attribute='tercet_gathered.stdout') }}"
+        gathered: "{{ ansible_play_hosts_all | map('extract', hostvars) | selectattr('tercet_gathered.stdout', 'defined') }}"
         problems:
           - "{{ tercet_failback.stderr_lines[-2:] if tercet_failback.rc != 0 else [] }}"
-          - "{{ gathered | map('from_json') | map(attribute='problems') }}"
+          - "{{ gathered | map(attribute='tercet_gathered.stdout') | map('from_json') | map(attribute='problems') }}"
       ansible.builtin.debug:
         msg: |
           {{ tercet_recovery.stderr }}
