@@ -2,8 +2,8 @@
 /// One debit or credit of an entry.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Posting {
-    /// 1-64 bytes of UTF-8 in which everything shows: no control, bidirectional or zero-width characters. The account is made on
-    /// first use.
+    /// 1-64 bytes of UTF-8 in which everything shows: no control, bidirectional or zero-width characters. The account has to be
+    /// declared.
     #[prost(string, tag = "1")]
     pub account: ::prost::alloc::string::String,
     #[prost(enumeration = "posting::Side", tag = "2")]
@@ -84,7 +84,7 @@ pub struct Entry {
     pub key: ::prost::alloc::string::String,
     #[prost(enumeration = "entry::Kind", tag = "2")]
     pub kind: i32,
-    /// YYYY-MM-DD; a label, never compared with a clock. Not before the journal's business date.
+    /// YYYY-MM-DD. Not before the journal's business date. A journal without sessions refuses a date that has not begun.
     #[prost(string, tag = "3")]
     pub business_date: ::prost::alloc::string::String,
     /// 2-128; the debits equal the credits in every currency.
