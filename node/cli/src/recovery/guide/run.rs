@@ -43,12 +43,15 @@ pub(super) async fn run(args: &StatusArgs) -> Result<Situation, Failure> {
 /// Runs a printed command with this very program. Returns whether it has succeeded. If not, it has said why, and the guide names it again.
 async fn execute(command: &str) -> Result<bool, Failure> {
     notice(&printable(&format!("$ {command}")));
-    // The command is quoted for a shell. There, $0 is the argument behind the script.
-    let script = format!("exec \"$0\" {}", command.trim_start_matches("tercet "));
+    // Its words come partly from the nodes, so no shell sees them.
+    let words = shlex::split(command).ok_or_else(|| Failure::failed("a step has an unclosed quote"))?;
     blocking(move || {
         let status = std::env::current_exe().and_then(|program| {
-            let mut shell = Command::new("/bin/sh");
-            shell.arg("-c").arg(script).arg(program).stdin(Stdio::null()).stdout(std::io::stderr()).status()
+            Command::new(program)
+                .args(words.iter().skip(1))
+                .stdin(Stdio::null())
+                .stdout(std::io::stderr())
+                .status()
         });
         status
             .map(|status| status.success())
