@@ -134,7 +134,7 @@ def fail_back(ops, nodes):
     wait_for("a1 is fenced", lambda: "NOT FENCED: a2, b1, b2." in tercet(ops, "status"), pause=1)
     play(ops, "rejoin.yml -e node=a2", refusal="APPROVAL_NEEDED")
     assert not city["a2"].pid("tercet@a2") and not (city["a2"].root / "run/tercet-rejoin").exists()
-    _, rejoin, failback = blocks_of("Fail back", "disaster-recovery")
+    _, rejoin, failback = blocks_of("Fail back", "operate/lose-a-site")
     for name, node in sorted(city.items()):
         (play_twice if name == "a1" else play)(ops, approve(ops, rejoin.replace("a1", name)))
         node.sh(f"test -f /var/lib/tercet/{name}.epoch-1/NODE; test ! -e /run/tercet-rejoin; systemctl is-enabled tercet@{name}")

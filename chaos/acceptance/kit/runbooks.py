@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kit.surroundings import ACCEPTANCE, ROOT
 
-RUNBOOKS = ["docs/disaster-recovery.md", "docs/salvage.md", "docs/operate/restore.md"]
+RUNBOOKS = ["docs/operate/lose-a-site.md", "docs/reference/salvage.md", "docs/operate/restore.md"]
 BLOCK = re.compile(r"^```sh\n(?P<commands>(?:(?!```).*\n)*)```\n(?:\n```text\n(?P<output>(?:(?!```).*\n)*)```$)?", re.MULTILINE)
 ELISION = "..."
 # What differs between runs, or with the machine's load. The widths of columns follow from it.

@@ -1,4 +1,4 @@
-"""The commands of docs/rehearsal.md work as they stand there, on other ports. Each exits with 0, or with the code in its comment.
+"""The commands of the rehearsal work as they stand on its page, on other ports. Each exits with 0, or with the code in its comment.
 
 They print what that page shows, and what the runbooks show below the same commands. All other output in a runbook needs another trial.
 """
@@ -14,7 +14,7 @@ from kit.ports import free_port
 from kit.runbooks import RUNBOOKS, Call, blocks, compared_by_trials, record, recorded, shows
 from kit.surroundings import ROOT, TERCET
 
-REHEARSAL = "docs/rehearsal.md"
+REHEARSAL = "docs/tutorials/rehearsal.md"
 
 
 def rehearse(dir: Path) -> list[Call]:

@@ -89,7 +89,7 @@ groups:
           severity: critical
         annotations:
           summary: "Group {{ $labels.group }} has no leader with a majority. Ledger calls fail."
-          runbook_url: docs/disaster-recovery.md#what-is-left-and-what-to-run
+          runbook_url: docs/operate/lose-a-site.md#what-is-left-and-what-to-run
       - alert: TercetNodeCutOff
         expr: tercet_group{what="without_quorum_ms"} >= 2000 unless on (job, group) min by (job, group) (tercet_group{what="without_quorum_ms"}) >= 2000
         for: 1m
@@ -255,7 +255,7 @@ groups:
           severity: critical
         annotations:
           summary: "Nodes that a takeover gave up may still acknowledge entries."
-          runbook_url: docs/disaster-recovery.md#take-over
+          runbook_url: docs/operate/lose-a-site.md#take-over
   - name: tercet-disks
     rules:
       - alert: TercetDiskFull
