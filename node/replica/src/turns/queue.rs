@@ -26,6 +26,8 @@ const TURN_MAX: Duration = Duration::from_secs(2);
 const BEGIN_MAX: Duration = Duration::from_millis(250);
 /// A connection carries 256 calls. From so many on, more may wait in the client, which may not take that off their deadlines.
 const CALLS_FULL: u64 = 224;
+/// Below so many, nothing waits in the client any more. Refusals take CPU from the appends, so they end soon.
+const CALLS_DRAINED: u64 = 196;
 
 /// A connection, and an order of size.
 type LineId = (usize, u32);
@@ -232,7 +234,7 @@ impl Queue {
         let Some(own) = self.lines.get_mut(&line) else { return };
         own.cost -= cost;
         own.calls -= u64::from(is_call);
-        own.full_since.take_if(|_| own.calls < CALLS_FULL / 2);
+        own.full_since.take_if(|_| own.calls < CALLS_DRAINED);
         if own.cost == 0 {
             self.lines.remove(&line);
         }
