@@ -330,8 +330,8 @@ mod tests {
             include_str!("../../docs/operate/restore.md"),
             include_str!("../../docs/operate/drills.md"),
             include_str!("../../docs/reference/configuration.md"),
-            include_str!("../../docs/disaster-recovery.md"),
-            include_str!("../../docs/salvage.md"),
+            include_str!("../../docs/operate/lose-a-site.md"),
+            include_str!("../../docs/reference/salvage.md"),
         ];
         let mut texts: Vec<String> = documents
             .iter()

@@ -1,4 +1,4 @@
-//! The time that G5 adds to a failover after a bulk load, by the rule of docs/design/replication.md.
+//! The time that G5 adds to a failover after a bulk load, by the rule of docs/contributors/design-replication.md.
 //!
 //! Invariant: it follows from the messages that the network has carried, never from the nodes' own leases.
 

@@ -4,7 +4,7 @@
 //! replace:  killed, disk gone -> removed -> starts with an empty directory -> added -> caught up -> promoted, if it voted
 //! ```
 //!
-//! Invariants: a node whose disk is gone does not start before its removal is committed (docs/design/replication.md); one node at a
+//! Invariants: a node whose disk is gone does not start before its removal is committed (docs/contributors/design-replication.md); one node at a
 //! time is in that state; no change is forced during the faults, so every step keeps the placement, until the first members are
 //! restored; that begins when no fault's change is in progress any more.
 

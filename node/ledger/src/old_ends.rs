@@ -1,4 +1,4 @@
-//! The ends of an abandoned history's logs, and the rule by which they keep that history open (docs/design/takeover.md).
+//! The ends of an abandoned history's logs, and the rule by which they keep that history open (docs/contributors/design-replication.md).
 //!
 //! Ends are compared by equality. A smaller end need not be part of a greater one, because machines that were restored from snapshots
 //! can write other records at the same positions. Only a salvage, which has the logs, can tell.

@@ -1,4 +1,4 @@
-//! Decides whether an abandoned history is presumed complete: clearing goes on before its logs are read (docs/design/takeover.md). Pure.
+//! Decides whether an abandoned history is presumed complete: clearing goes on before its logs are read (docs/contributors/design-replication.md). Pure.
 //!
 //! With class `geo`, the remote nodes together hold every answer, unless somebody in the city has gone on without them. They cannot
 //! know that, so the presumption is the statement of those who have confirmed the takeover.

@@ -1,6 +1,6 @@
 //! The wall clock, for recorded times and messages to people. Nothing else depends on it.
 //!
-//! Invariant: no safety decision reads it (docs/design/replication.md).
+//! Invariant: no safety decision reads it (docs/contributors/design-replication.md).
 
 use std::sync::{Arc, LazyLock};
 
@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// An environment variable for tests: the number of milliseconds by which this process' wall clock is wrong. Only recorded times
-/// and events use the wall clock, so a skew is never unsafe (docs/design/replication.md).
+/// and events use the wall clock, so a skew is never unsafe (docs/contributors/design-replication.md).
 const TEST_CLOCK_SKEW: &str = "TERCET_TEST_CLOCK_SKEW_MS";
 
 /// Microseconds since 1970, UTC.

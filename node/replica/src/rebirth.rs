@@ -1,4 +1,4 @@
-//! Builds the data directory of a new cluster's node from the log of another cluster (docs/design/takeover.md).
+//! Builds the data directory of a new cluster's node from the log of another cluster (docs/contributors/design-replication.md).
 //!
 //! ```text
 //! each group:  the original's records from index 0 | the new voters | in group 0, all abandoned histories but the newest | Rebirth

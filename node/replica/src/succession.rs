@@ -1,4 +1,4 @@
-//! Takeovers: how a new epoch of the ledger begins after the loss of a majority (docs/design/takeover.md).
+//! Takeovers: how a new epoch of the ledger begins after the loss of a majority (docs/contributors/design-replication.md).
 //!
 //! | file | purpose |
 //! |---|---|

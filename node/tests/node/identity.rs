@@ -58,7 +58,7 @@ fn expected(node: State, log: State, index: State, proof: State) -> End {
         (Empty, ..) => End::Silent("NODE is damaged"),
         (Another, ..) => End::Silent("belongs to node b1"),
         // Nothing is left: a new directory. That the node is known by another one the cluster tells it
-        // (docs/design/replication.md).
+        // (docs/contributors/design-replication.md).
         (Missing, Missing, Missing | Empty, Missing | Empty) => End::Starts,
         (Missing, Missing, Missing | Empty, _) => End::Silent("a proof"),
         (Missing, Missing, ..) => End::Silent("an index"),

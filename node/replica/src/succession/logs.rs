@@ -1,4 +1,4 @@
-//! Reads a node's logs for a takeover, and writes vote and membership to their end (docs/design/takeover.md).
+//! Reads a node's logs for a takeover, and writes vote and membership to their end (docs/contributors/design-replication.md).
 //!
 //! openraft starts from the vote and the membership at the end of its log. So a group can continue alone once both are written
 //! after its last entry, in a term above any that the lost city may have reached. The group then elects a leader in the next term,

@@ -1,4 +1,4 @@
-//! Lets the nodes that are left continue without a majority of the voters: pledge, record, write, open (docs/design/takeover.md).
+//! Lets the nodes that are left continue without a majority of the voters: pledge, record, write, open (docs/contributors/design-replication.md).
 //!
 //! ```text
 //! member --confirmed--> pledged: groups stopped --logs read--> record stored: next epoch --vote, members written--> member, leads

@@ -4,7 +4,7 @@
 //! The check waits only for answers that the node needs in any case. To take part it needs a majority of the voters, and each node
 //! answers greetings before it takes part itself, so nodes that start together do not wait for each other. If an answering node has
 //! heard a leader lately, that leader must answer, too: it knows best which processes are running and what was acknowledged. The
-//! leader of a group answers from its memory. A node that has lost something stops, and has to be replaced (docs/design/replication.md).
+//! leader of a group answers from its memory. A node that has lost something stops, and has to be replaced (docs/contributors/design-replication.md).
 //!
 //! Invariants: until the answers are complete, this node asks for no vote, gives none and acknowledges nothing; it keeps asking,
 //! and its status says that it waits.

@@ -1,4 +1,4 @@
-//! Gives up the damaged end of a log, if a takeover was confirmed with `--accept-loss` (docs/design/takeover.md).
+//! Gives up the damaged end of a log, if a takeover was confirmed with `--accept-loss` (docs/contributors/design-replication.md).
 //!
 //! When the node starts again after its pledge, the log is copied up to its damage. The old log is kept as a whole, because it may hold later
 //! entries that can be salvaged. The archive stays where it is: the copy begins at the same purge point, and goes on with it.

@@ -1,4 +1,4 @@
-//! Stops a node in order and in bounded time (docs/design/replication.md).
+//! Stops a node in order and in bounded time (docs/contributors/design-replication.md).
 //!
 //! Invariants: leadership is given away while all services still run; no open connection is waited for longer than [`DRAIN_MAX`];
 //! the log is closed last.

@@ -169,7 +169,7 @@ fn remove(node: &str, leader: &v1::NodeStatus, shell: &Shell) -> Vec<Step> {
 pub(super) fn silent_voters(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shell) -> Option<Stage> {
     let silent: Vec<&str> =
         service::silent_voters(views, leader).iter().map(|view| view.info.name.as_str()).collect();
-    let why = "start the node. If it has taken over, that fences the nodes that serve now (docs/disaster-recovery.md).";
+    let why = "start the node. If it has taken over, that fences the nodes that serve now (docs/operate/lose-a-site.md).";
     let steps: Vec<Step> =
         silent.iter().map(|node| start(node, "start", why).or(remove(node, leader, shell))).collect();
     let summary = format!(
