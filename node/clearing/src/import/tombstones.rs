@@ -53,7 +53,7 @@ struct Payload {
 impl Tombstone {
     /// None: it is another entry.
     pub fn read(note: &v1::Entry) -> Option<Self> {
-        let payload = Some(&note.payload).filter(|_| note.kind() == Kind::Note)?;
+        let payload = (note.kind() == Kind::Note).then_some(&note.payload)?;
         serde_json::from_slice(payload).ok().map(|Payload { tombstone, .. }| tombstone)
     }
 
