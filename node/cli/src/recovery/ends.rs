@@ -40,7 +40,9 @@ pub(super) fn read_log(dir: &Path, node: &Resting, keys: &WrappingKeys) -> Resul
     match key::unlock(dir, keys) {
         Ok(key) => {
             let folder = cipher::folder(DirFolder::new(dir), key.as_ref());
-            old_log(node, ClosedLog::read_dir_keyed(&dir.join("log"), key.as_ref(), folder))
+            let read = || ClosedLog::read_dir_keyed(&dir.join("log"), key.as_ref(), folder);
+            // Salvage names the damage that matters.
+            old_log(node, tracing::dispatcher::with_default(&tracing::Dispatch::none(), read))
         }
         Err(error) if matches!(error.locked(), Some(key::Locked::Key(_))) => read_segments(dir, node),
         Err(error) => Err(error.to_string()),
