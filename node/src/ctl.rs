@@ -297,9 +297,9 @@ mod tests {
         Cli::command().get_subcommands().for_each(check);
     }
 
-    /// The words of a line as a shell takes them, without its comment and without what becomes of the output.
+    /// The words of a line as a shell takes them, without its comment, its input and what becomes of the output.
     fn words(line: &str) -> Vec<&str> {
-        let end = ["  ", " #", " >", " |"].iter().filter_map(|end| line.find(end)).min();
+        let end = ["  ", " #", " <", " >", " |"].iter().filter_map(|end| line.find(end)).min();
         let parts = line[..end.unwrap_or(line.len())].split(['"', '\'']).enumerate();
         parts
             .flat_map(|(at, part)| if at % 2 == 1 { vec![part] } else { part.split_whitespace().collect() })

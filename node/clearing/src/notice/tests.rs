@@ -35,6 +35,7 @@ const REPORTING: &[&str] = &[
     "node/cli/src/journals/safe.rs",
     "node/cli/src/recovery/drill",
     "node/cli/src/recovery/failback.rs",
+    "node/cli/src/recovery/guide/run.rs",
     "node/cli/src/recovery/rejoin.rs",
     "node/cli/src/recovery/salvage",
     "node/cli/src/security/",
