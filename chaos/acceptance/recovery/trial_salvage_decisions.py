@@ -73,7 +73,9 @@ def doubts(clerk, send):
     (clerk.dir / "salvage/bank-0/b2.epoch-1/log").rename(clerk.dir / "log")
     clerk.salvage("--book", "--from", clerk.backup.url, "--key-file", clerk.backup.key)
     assert clerk.status()["stage"] == "decide"
-    clerk.salvage("--book", "--accept=posted:post", "--accept=shifted:one", "--accept=half:leg-1", code=0)
+    clerk.salvage("--book", "--accept=posted:post", "--accept=shifted:one", "--accept=half:leg-1", code=6)
+    assert clerk.status()["stage"] == "unread", "nothing is finished beside the directory without its log"
+    (clerk.dir / "salvage/bank-0/b2.epoch-1").rename(clerk.dir / "unreadable")
     expected = before | {"voided": 60, "posted": 90, "expired": 60, "dated": 100, "capped": 101, "shifted": 107, "half": 106}
     assert clerk.paid(*journals) == expected and clerk.status()["finished"]
 
