@@ -248,14 +248,3 @@ fn a_plan_that_is_none_is_refused() {
         assert!(String::from_utf8_lossy(&refused.stderr).contains(named), "{named}");
     }
 }
-
-#[cfg(feature = "mutants")]
-#[test]
-fn a_mutant_is_found() {
-    let ran = Command::new(env!("CARGO_BIN_EXE_tercet-chaos"))
-        .args(["mutants", "--only", "vote-not-persisted", "--limit", "3"])
-        .output()
-        .expect("tercet-chaos runs");
-    let said = String::from_utf8_lossy(&ran.stdout);
-    assert!(ran.status.success() && said.contains("killed after 1 seeds"), "{said}");
-}

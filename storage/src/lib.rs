@@ -18,7 +18,6 @@ pub mod format;
 pub mod index;
 pub mod inspect;
 pub mod log;
-pub mod mutants;
 pub mod table;
 mod types;
 

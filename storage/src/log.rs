@@ -54,7 +54,6 @@ use crate::cipher::Key;
 use crate::disk::{Disk, DiskError};
 use crate::error::LogError;
 use crate::format::{NO_TERM, NUMBER_LIMIT};
-use crate::mutants::Mutant;
 use crate::types::{GroupId, GroupState, LogPoint, LogRecord, StoreId};
 use committer::Committer;
 use group::Form;
@@ -271,11 +270,6 @@ impl SegmentLog {
             log.vote.sequence = sequence;
             log.vote.bytes = Some(vote.clone());
             log.vote_lost = false;
-            if Mutant::VoteNotPersisted.is_planted() {
-                drop(state);
-                done(Ok(()));
-                return Ok(());
-            }
             state.votes.push_back(VoteWork { group, sequence, bytes: vote, done: Some(done) });
         }
         self.0.shared.kick();

@@ -13,13 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use tercet_storage::mutants::{self, Mutant};
 
 use super::archive_plan::ArchivePlan;
 use super::clearing::Tally;
 use super::counts::Counts;
 use super::plan::Plan;
-use super::variation::Variation;
 use super::{Outcome, Tallied, house, outputs, recovery, run_tallied};
 use crate::output::{notice, print};
 use crate::report::Verdict;
@@ -214,7 +212,7 @@ impl Sum {
 pub fn sim(args: &SimArgs) -> Result<Verdict> {
     let (begun, cpu) = (Instant::now(), cpu_time());
     let mut sum = Sum::default();
-    each_seed(args.seeds.clone(), args.jobs, (run_plan, None), |ran| {
+    each_seed(args.seeds.clone(), args.jobs, run_plan, |ran| {
         let Tallied { outcome, tally, counts, .. } = ran?;
         sum.counts.add(&counts);
         print_one(&outcome, args.json)?;
@@ -273,7 +271,7 @@ fn run_stories(args: &ClearingArgs, simulation: Simulation) -> Result<Verdict> {
     };
     let count = args.seeds.end - args.seeds.start;
     match &args.trace {
-        None => each_seed(args.seeds.clone(), args.jobs, (simulation, None), take)?,
+        None => each_seed(args.seeds.clone(), args.jobs, simulation, take)?,
         Some(file) => {
             anyhow::ensure!(count == 1, "--trace takes one seed");
             let _claimed = outputs::claim_trace(file, 0)?;
@@ -327,17 +325,10 @@ fn run_guarded(simulation: Simulation, seed: u64) -> Result<Tallied> {
 fn each_seed(
     seeds: Range<u64>,
     jobs: usize,
-    (simulation, mutant): (Simulation, Option<Mutant>),
+    simulation: Simulation,
     take: impl FnMut(Result<Tallied>) -> Result<bool>,
 ) -> Result<()> {
-    let run = move |seed| {
-        if mutant.is_some_and(|mutant| !Variation::of(seed).is_tried_for(mutant)) {
-            return Ok(Outcome { seed, ..Outcome::default() }.into());
-        }
-        mutants::plant(mutant);
-        run_guarded(simulation, seed)
-    };
-    spread(seeds, jobs, STUCK, run, take)
+    spread(seeds, jobs, STUCK, move |seed| run_guarded(simulation, seed), take)
 }
 
 /// The seeds of a range, shared by the threads that run them.
@@ -423,86 +414,12 @@ fn spread(
     }
 }
 
-/// Plants every mutant in turn and runs seeds until one finds it.
-///
-/// # Errors
-/// There is no such mutant, the build has none, or the harness could not do its work.
-#[cfg(feature = "mutants")]
-pub fn mutants(args: &MutantsArgs) -> Result<Verdict> {
-    let wanted = |mutant: &&Mutant| args.only.as_ref().is_none_or(|only| only == mutant.name());
-    let chosen: Vec<Mutant> = Mutant::ALL.iter().filter(wanted).copied().collect();
-    let names = || Mutant::ALL.iter().map(|mutant| mutant.name()).collect::<Vec<_>>().join(", ");
-    anyhow::ensure!(!chosen.is_empty(), "there is no such mutant; there are {}", names());
-    // A violation begins with the time if it was found while the seed ran.
-    let what_of = |violation: &str| {
-        let rest = violation.strip_prefix("at ").and_then(|timed| timed.split_once(": "));
-        rest.map_or(violation.to_owned(), |(_, what)| what.to_owned())
-    };
-    let counts =
-        |violation: &str| args.by.as_ref().is_none_or(|by| what_of(violation).starts_with(by.as_str()));
-    // Mutants may panic; that is an expected way to fail, so the panics are not printed.
-    std::panic::set_hook(Box::new(|_| ()));
-    let mut survivors = 0;
-    for mutant in chosen {
-        let (name, what) = (mutant.name(), mutant.what());
-        if mutant == Mutant::LeaderRestored {
-            print(format!(
-                "{name}: cannot be planted ({what}): openraft always begins a new term after a restart"
-            ))?;
-            continue;
-        }
-        if super::sequences::MUTANTS.contains(&mutant) {
-            let found = super::sequences::first_to_find(mutant, args.jobs)?;
-            survivors += usize::from(found.is_none());
-            print(found.map_or(format!("{name}: SURVIVES all sequences ({what})"), |by| {
-                format!("{name}: killed ({what}) by {by}")
-            }))?;
-            continue;
-        }
-        let mut killed = None;
-        let simulation = if house::MUTANTS.contains(&mutant) {
-            house::run
-        } else if recovery::MUTANTS.contains(&mutant) {
-            recovery::run
-        } else if super::walk::MUTANTS.contains(&mutant) {
-            super::walk::run
-        } else {
-            run_plan
-        };
-        each_seed(0..args.limit, args.jobs, (simulation, Some(mutant)), |outcome| {
-            let outcome = outcome?.outcome;
-            let mut counted = outcome.violations.iter().filter(|violation| counts(violation));
-            killed = counted.next().map(|first| (outcome.seed, first.clone()));
-            Ok(killed.is_none())
-        })?;
-        match killed {
-            Some((seed, violation)) => {
-                each_seed(seed..seed + 1, 1, (simulation, None), |outcome| {
-                    let own = outcome?.outcome.violations;
-                    anyhow::ensure!(own.is_empty(), "seed {seed} fails without {name}, too: {own:?}");
-                    Ok(true)
-                })?;
-                let first = violation.lines().take(2).collect::<Vec<_>>().join(" ");
-                print(format!("{name}: killed after {} seeds ({what}): {first}", seed + 1))?;
-            }
-            None => {
-                survivors += 1;
-                print(format!("{name}: SURVIVES {} seeds ({what})", args.limit))?;
-            }
-        }
-    }
-    Ok(verdict(survivors == 0))
-}
-
 /// Says which build has the mutants.
 ///
 /// # Errors
 /// Always.
-#[cfg(not(feature = "mutants"))]
 pub fn mutants(_: &MutantsArgs) -> Result<Verdict> {
-    anyhow::bail!(
-        "this build has no mutants in it; run `cargo run --release -p tercet-chaos --features mutants -- mutants`"
-    )
+    anyhow::bail!("this build has no mutants in it; run `.ci/release mutants`")
 }
 
 /// CPU time of this process so far.

@@ -6,10 +6,9 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tercet_proto::v1;
-use tercet_replica::epoch::{Epoch, Keeper, Standing, State};
+use tercet_replica::epoch::{Epoch, Keeper, State};
 use tercet_replica::replica::Replica;
 use tercet_replica::succession::fence;
-use tercet_storage::mutants::Mutant;
 
 use crate::sim::invariants::Witness;
 
@@ -29,11 +28,7 @@ pub fn header_of(replica: &Replica, to_node: u64) -> v1::Header {
 /// Whether a node accepts a message, by its epoch.
 pub fn counts(header: Option<&v1::Header>, epochs: &dyn Keeper) -> Result<(), String> {
     let said = header.map_or(Epoch::FIRST, Epoch::named_by);
-    if said.counts_in(&epochs.state().epoch) {
-        Ok(())
-    } else {
-        Err(format!("it is of epoch {}", said.number))
-    }
+    if said == epochs.state().epoch { Ok(()) } else { Err(format!("it is of epoch {}", said.number)) }
 }
 
 /// Like [`counts`], for a message that has arrived at a node.
@@ -56,19 +51,6 @@ impl KeptEpoch {
     /// The state of a new data directory.
     pub fn new(node: u64, witness: Arc<Witness>) -> Self {
         Self { node, witness, state: Mutex::new(State::FIRST), unfenced: Mutex::default() }
-    }
-
-    /// The node was killed: state that was not stored is forgotten.
-    pub fn killed(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_forgotten = match state.standing {
-            Standing::Pledged => Mutant::PledgeForgotten.is_planted(),
-            Standing::Fenced => Mutant::FencedForgotten.is_planted(),
-            Standing::Member | Standing::Adopting => false,
-        };
-        if is_forgotten {
-            *state = State { standing: Standing::Member, next: None, ..state.clone() };
-        }
     }
 }
 

@@ -38,7 +38,6 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tercet_storage::disk::PowerLoss;
-use tercet_storage::mutants::Mutant;
 use tokio::time::{sleep, timeout};
 
 use self::banks::Banks;
@@ -51,24 +50,6 @@ use super::cluster::{Cluster, Unmet};
 use super::geo::{City, GeoPlan, TakeoverPlan};
 use super::plan::Plan;
 use super::{Outcome, Tallied, panics, simulate};
-
-/// The mutants that only this simulation can find.
-#[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 13] = [
-    Mutant::RecordsTrusted,
-    Mutant::ReferencesUnclaimed,
-    Mutant::AliasPosted,
-    Mutant::ConditionsIgnored,
-    Mutant::SetOffForgotten,
-    Mutant::RepaidTwice,
-    Mutant::DefaulterShares,
-    Mutant::RepaidInTwoSessions,
-    Mutant::PlansUnread,
-    Mutant::LostFilesIgnored,
-    Mutant::TimeoutEarly,
-    Mutant::InheritedHoldsTimeOut,
-    Mutant::OwnTimeoutEarly,
-];
 
 const JOURNAL: &str = "house";
 const DATE: &str = "2026-01-05";

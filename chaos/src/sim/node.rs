@@ -153,7 +153,6 @@ impl SimNode {
         life.folder.end();
         self.common.net.shut(self.id);
         life.scope.end();
-        state.epochs.killed();
         let at_the_end = |group| (group, life.disk.of_group(group).at_the_end());
         state.durable = self.common.groups().map(at_the_end).collect();
         state.disk = life.disk.with_disk(|disk| after(disk, seed, loss));

@@ -28,7 +28,6 @@ use std::time::Duration;
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use tercet_storage::mutants::Mutant;
 
 use self::clients::Told;
 use self::copies::Copies;
@@ -41,21 +40,6 @@ use super::house::{Seen, play};
 use super::node::SimNode;
 use super::plan::Plan;
 use super::{Tallied, panics, simulate};
-
-/// The mutants that only this simulation can find.
-#[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 10] = [
-    Mutant::EndsIgnored,
-    Mutant::SurvivorBelieved,
-    Mutant::SnapshotsBelieved,
-    Mutant::ForkDismissed,
-    Mutant::ClosedForGood,
-    Mutant::SentOutPassedOver,
-    Mutant::ChangesForgotten,
-    Mutant::RecoveryUndoubted,
-    Mutant::OnlyNewestHistory,
-    Mutant::FormerDirectoryCounts,
-];
 
 /// Far longer than a recovery takes.
 const LIMIT: Duration = Duration::from_secs(400);
@@ -142,36 +126,29 @@ mod tests {
     use super::script::Mishap;
     use super::*;
 
-    /// In a build with mutants, the script also has to fail with the mistake that it guards against.
-    fn assert_recovers(script: Script, mistake: Mutant) {
-        let violations = || run_script(0, script, None).unwrap().outcome.violations;
-        assert_eq!(violations(), [""; 0]);
-        tercet_storage::mutants::plant(Some(mistake));
-        assert!(!mistake.is_planted() || !violations().is_empty());
+    fn assert_recovers(script: Script) {
+        assert_eq!(run_script(0, script, None).unwrap().outcome.violations, [""; 0]);
     }
 
     #[test]
     fn an_inherited_hold_waits_for_the_salvage_of_an_older_history() {
-        assert_recovers(
-            Script { has_second_disaster: true, ..Script::plain(Mishap::None) },
-            Mutant::OnlyNewestHistory,
-        );
+        assert_recovers(Script { has_second_disaster: true, ..Script::plain(Mishap::None) });
     }
 
     #[test]
     fn a_journal_ends_nothing_until_its_lost_session_is_salvaged() {
-        assert_recovers(Script { instructs: true, ..Script::plain(Mishap::None) }, Mutant::RecoveryUndoubted);
+        assert_recovers(Script { instructs: true, ..Script::plain(Mishap::None) });
     }
 
     #[test]
     fn clearing_goes_on_at_once_until_an_old_log_shows_that_the_city_went_on_alone() {
         for mishap in [Mishap::AllOfClassGeo, Mishap::CityGoesOnAlone] {
-            assert_eq!(run_script(0, Script::plain(mishap), None).unwrap().outcome.violations, [""; 0]);
+            assert_recovers(Script::plain(mishap));
         }
     }
 
     #[test]
     fn a_directory_that_its_node_did_not_use_last_proves_nothing() {
-        assert_recovers(Script::plain(Mishap::FormerDirectory), Mutant::FormerDirectoryCounts);
+        assert_recovers(Script::plain(Mishap::FormerDirectory));
     }
 }

@@ -21,7 +21,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use tercet_clearing::Context;
-use tercet_storage::mutants::{self, Mutant};
 
 use self::events::{Event, Legs, Sequence};
 use self::player::Player;
@@ -35,24 +34,6 @@ use super::trace::DAY_S;
 use super::{Outcome, simulate};
 use crate::output::{notice, print};
 use crate::report::Verdict;
-
-/// The mutants that only the sequences can find.
-#[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 13] = [
-    Mutant::RejectionForgotten,
-    Mutant::TransferTakenForCover,
-    Mutant::RepeatedInRequest,
-    Mutant::OnlyFirstHoldClaims,
-    Mutant::ReturnClaimsPost,
-    Mutant::DateInIdentity,
-    Mutant::RowLosesCustomer,
-    Mutant::RefusedReturnCounts,
-    Mutant::SharesDelivered,
-    Mutant::FeeIsPayee,
-    Mutant::FeeMakesPayer,
-    Mutant::PayerGuessed,
-    Mutant::EarlierHoldsMissed,
-];
 
 /// A thread takes this many sequences at a time. On replicas they share a cluster.
 const BATCH: usize = 32;
@@ -90,7 +71,6 @@ type Played = Result<Vec<Event>, String>;
 struct Runner {
     on_replicas: bool,
     jobs: usize,
-    mutant: Option<Mutant>,
     deadline: Option<Instant>,
 }
 
@@ -138,11 +118,10 @@ impl Runner {
         self.deadline.is_some_and(|deadline| Instant::now() > deadline)
     }
 
-    /// The results of the first sequences. They are those of all, unless the time is up or the mutant is found.
+    /// The results of the first sequences. They are those of all, unless the time is up.
     fn run_all(self, sequences: &[Sequence]) -> Result<Vec<Played>> {
         let (batches, next) = (Vec::from_iter(sequences.chunks(BATCH)), AtomicUsize::new(0));
         let work = || {
-            mutants::plant(self.mutant);
             // Delivery syncs its files, which costs nothing in memory.
             let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
             let mut done = Vec::new();
@@ -154,9 +133,6 @@ impl Runner {
                 } else {
                     in_memory(batch, folder.path())
                 }?;
-                if self.mutant.is_some() && played.iter().any(Result::is_err) {
-                    next.store(batches.len(), Ordering::Relaxed);
-                }
                 done.push((at, played));
             }
             anyhow::Ok(done)
@@ -214,7 +190,7 @@ fn on_replicas(sequences: &[Sequence], folder: &Path) -> Result<Vec<Played>> {
 pub fn sequences(args: &SequencesArgs) -> Result<Verdict> {
     let begun = Instant::now();
     let deadline = args.minutes.map(|minutes| begun + Duration::from_secs(minutes.saturating_mul(60)));
-    let runner = Runner { on_replicas: args.replicas, jobs: args.jobs, mutant: None, deadline };
+    let runner = Runner { on_replicas: args.replicas, jobs: args.jobs, deadline };
     let explored = match &args.only {
         None => runner.explore(Sequence::empty_ones(), args.length, args.after_post)?,
         Some(only) => {
@@ -236,17 +212,4 @@ pub fn sequences(args: &SequencesArgs) -> Result<Verdict> {
     let seconds = begun.elapsed().as_secs_f64();
     notice(format!("{count} sequences, {} with violations, {seconds:.1} s", explored.violations.len()));
     Ok(if explored.violations.is_empty() { Verdict::Pass } else { Verdict::Violation })
-}
-
-/// The first of CI's sequences that finds a mutant, and its violation.
-#[cfg(feature = "mutants")]
-pub(super) fn first_to_find(mutant: Mutant, jobs: usize) -> Result<Option<String>> {
-    let on_replicas = mutant == Mutant::EarlierHoldsMissed;
-    let mut starts = Sequence::empty_ones();
-    if on_replicas {
-        // Replicas are slow, so only the sequences with a hold of an earlier date are run.
-        starts.iter_mut().for_each(|start| start.events = vec![Event::Hold, Event::CutOff]);
-    }
-    let runner = Runner { on_replicas, jobs, mutant: Some(mutant), deadline: None };
-    Ok(runner.explore(starts, 3, 3)?.violations.first().map(|(sequence, why)| format!("'{sequence}': {why}")))
 }

@@ -5,7 +5,6 @@
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use tercet_storage::mutants::Mutant;
 
 const LARGE_PAYLOAD_BYTES: usize = 9_000;
 
@@ -35,21 +34,6 @@ impl Episode {
         Self::RestartWithoutRemote,
         Self::Neighbours,
     ];
-
-    /// The episode that is made to find a mutant.
-    const fn aimed_at(mutant: Mutant) -> Option<Self> {
-        match mutant {
-            Mutant::VoteDeadlineFixed => Some(Self::SlowFailover),
-            Mutant::LinksIgnored => Some(Self::Forecast),
-            Mutant::GeoKeepsTurn => Some(Self::ThinLine),
-            Mutant::OldAnswersConfirm | Mutant::HeartbeatVoteUnchecked | Mutant::EchoAlone => {
-                Some(Self::DeposedReader)
-            }
-            Mutant::WatermarkUnrecorded => Some(Self::RestartWithoutRemote),
-            Mutant::FiltersMismatched => Some(Self::Neighbours),
-            _ => None,
-        }
-    }
 }
 
 /// See the module.
@@ -83,10 +67,5 @@ impl Variation {
     /// Whether requests can fill a proposal to the node's limit.
     pub(super) fn has_large_proposals(self) -> bool {
         self.episode == Episode::ThinLine || self.payload_bytes == LARGE_PAYLOAD_BYTES
-    }
-
-    /// Whether a search for this mutant runs the seed. If an episode is made for the mutant, the seeds of the others are skipped.
-    pub(super) fn is_tried_for(self, mutant: Mutant) -> bool {
-        Episode::aimed_at(mutant).is_none_or(|episode| episode == self.episode)
     }
 }

@@ -23,7 +23,6 @@ use std::path::Path;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tercet_clearing::Context;
-use tercet_storage::mutants::Mutant;
 
 use self::banks::Habits;
 use self::channels::{File, Hold};
@@ -31,11 +30,6 @@ use self::oracle::Oracle;
 use super::memory::Memory;
 use super::trace::{DAY_S, Trace};
 use super::{Outcome, Tallied, simulate};
-
-/// The mutants that only the walks can find.
-#[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 3] =
-    [Mutant::SenderForgotten, Mutant::OtherPayerUnseen, Mutant::StatedSeqIgnored];
 
 const JOURNAL: &str = "walk";
 /// The dates with payments.

@@ -35,7 +35,6 @@ mod targets;
 use tercet_ledger::doubts::delivery_during;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 pub use self::batch::Counts;
 use self::batch::Sender;
@@ -77,7 +76,7 @@ fn plans<'a>(
     order: &Order,
     journal: &'a v1::Journal,
 ) -> Result<Option<Plans<'a>>, Failure> {
-    if order.is_local || Mutant::PlansUnread.is_planted() {
+    if order.is_local {
         return Ok(None);
     }
     let facts = journal.delivery.clone().filter(|facts| facts.may_record).ok_or_else(|| {

@@ -24,7 +24,6 @@ use std::collections::BTreeSet;
 
 pub use tercet_proto::roles::Standing;
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 /// The first 16 bytes of the SHA-256 of the record that began an epoch. Zero for the cluster's first epoch, which no takeover
 /// began.
@@ -84,12 +83,6 @@ pub enum Relation {
 impl Epoch {
     /// The epoch in which a cluster is formed.
     pub const FIRST: Self = Self { number: 1, id: [0; 16] };
-
-    /// Whether messages of this epoch are valid in `other`. Terms and indexes can only be compared within one epoch.
-    #[must_use]
-    pub fn counts_in(&self, other: &Self) -> bool {
-        self == other || Mutant::EpochIgnored.is_planted()
-    }
 
     /// The epoch in a message's header. A malformed id counts as a fork.
     #[must_use]

@@ -9,7 +9,6 @@
 use std::fmt;
 
 use tercet_proto::canonical::BusinessDate;
-use tercet_storage::mutants::Mutant;
 
 use crate::records::IMPORTED;
 
@@ -275,7 +274,6 @@ pub fn judge(rule: Rule, new: &Facts, old: &Facts) -> Option<Repetition> {
     let is_other_type = types.is_some_and(|(one, other)| one != other);
     let (have_uetrs, is_same_day) = (new.has_uetr && old.has_uetr, new.day == old.day);
     let found = match rule {
-        Rule::UetrPaid if is_other_type && Mutant::TransferTakenForCover.is_planted() => None,
         // A pacs.009 to another bank may cover a payment without saying so.
         Rule::UetrPaid
             if new.payee != old.payee && (new.form == Form::Transfer || old.form == Form::Transfer) =>
@@ -287,7 +285,6 @@ pub fn judge(rule: Rule, new: &Facts, old: &Facts) -> Option<Repetition> {
             }
         }
         Rule::UetrPaid | Rule::ReturnId => Some(Duplicate),
-        Rule::UetrReceived if Mutant::OtherPayerUnseen.is_planted() => None,
         Rule::UetrReceived | Rule::EndToEnd => Some(Doubt),
         Rule::Transaction if differ(new.id, old.id) => None,
         Rule::Transaction if both(Form::Post) && new.sender == old.sender => None,
@@ -296,7 +293,7 @@ pub fn judge(rule: Rule, new: &Facts, old: &Facts) -> Option<Repetition> {
             (is_same_day && !is_other_type && new.form.is_imported() && old.form.is_imported())
                 .then_some(Doubt)
         }
-        Rule::Transaction if !is_same_day => (!Mutant::DateInIdentity.is_planted()).then_some(Doubt),
+        Rule::Transaction if !is_same_day => Some(Doubt),
         Rule::Transaction if both(Form::Row) || is_other_type => Some(Doubt),
         Rule::Transaction if types.is_some() && differ(new.sender, old.sender) => Some(Doubt),
         Rule::Transaction => Some(Duplicate),

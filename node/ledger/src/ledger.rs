@@ -414,8 +414,6 @@ impl Ledger {
             self.alone_through = log_index - 1;
         }
         self.policies.placed(self.geo_watermark);
-        #[cfg(feature = "mutants")]
-        self.regime.led_by(header.leader);
         // A command has at least five bytes, so the payload bounds the count.
         let mut commands = Vec::with_capacity(usize::try_from(proposal.command_count()).unwrap_or(0));
         for command in proposal.commands() {

@@ -13,7 +13,6 @@ use tercet_proto::v1::abandoned_history::State;
 use tercet_proto::v1::old_end::{self, State as EndState};
 use tercet_proto::v1::{AbandonedHistory, OldEnd, SalvageReport};
 use tercet_storage::LogPoint;
-use tercet_storage::mutants::Mutant;
 
 use crate::epoch::{Epoch, Record};
 
@@ -214,7 +213,7 @@ fn add_end(history: &mut AbandonedHistory, end: &OldEnd) {
     let merged = merge(&mut history.ends, end);
     if is_salvaged {
         merged.set_state(EndState::Salvaged);
-    } else if !is_known && !Mutant::ClosedForGood.is_planted() {
+    } else if !is_known {
         history.set_state(State::Open);
     }
 }

@@ -18,7 +18,6 @@ use tercet_proto::canonical::{Hash, PostingView, sha256};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
-use tercet_storage::mutants::Mutant;
 
 /// The bytes under which a payer moves money once.
 pub type Name = [u8; 16];
@@ -132,10 +131,7 @@ impl<'a> Parties<'a> {
                 None => sums.push(party),
             }
         }
-        let is_bank = |party: &Party<'_>| {
-            party.purpose == Purpose::Bank
-                || party.purpose == Purpose::Fees && Mutant::FeeIsPayee.is_planted()
-        };
+        let is_bank = |party: &Party<'_>| party.purpose == Purpose::Bank;
         let (payees, fees): (Vec<_>, Vec<_>) = credits.into_iter().partition(is_bank);
         let (debited_banks, mut other_sources): (Vec<_>, Vec<_>) = debits.into_iter().partition(is_bank);
         let kept = |fee: &Party<'_>| {
@@ -152,7 +148,6 @@ impl<'a> Parties<'a> {
                 .any(|it| it.bank == debit.bank && (has_other_payer || it.currency == debit.currency))
                 && total(of_bank, debit.currency)
                     <= fees.iter().filter(|fee| fee.currency == debit.currency).map(kept).sum()
-                && !Mutant::FeeMakesPayer.is_planted()
         };
         let mut payers = Vec::from_iter(debited_banks.iter().filter(|debit| !pays_only_fees(debit)).copied());
         if payers.is_empty() {
@@ -209,8 +204,7 @@ impl<'a> Parties<'a> {
         let may_pay = |it: &&Party<'_>| it.currency == payee.currency && it.account != payee.account;
         let sources = self.payers.iter().chain(&self.other_sources).filter(may_pay);
         let payees = self.payees.iter().filter(|other| other.currency == payee.currency);
-        let is_certain =
-            only_bank(sources).or(only_bank(payees)).is_some() || Mutant::PayerGuessed.is_planted();
+        let is_certain = only_bank(sources).or(only_bank(payees)).is_some();
         (self.payers.iter().filter(may_pay).copied().collect(), is_certain)
     }
 

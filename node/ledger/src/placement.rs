@@ -39,7 +39,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use tercet_proto::v1::DurabilityClass;
-use tercet_storage::mutants::Mutant;
 
 pub use acks::Acks;
 pub use agreement::{Agreement, Answered, Held, agreement, who_agrees};
@@ -174,7 +173,6 @@ pub fn majority_mark(voters: &[Voter], acked: &BTreeMap<u64, u64>) -> u64 {
 
 /// Whether an entry that is flushed on the nodes `holding` is placed as `class` demands.
 fn satisfies(class: Class, voters: &[Voter], holding: &[&Voter]) -> bool {
-    let class = if Mutant::SiteIgnored.is_planted() { Class::City } else { class };
     holding.len() >= majority(voters) && missing_places(class, voters, holding).is_none()
 }
 

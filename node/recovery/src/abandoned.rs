@@ -21,7 +21,6 @@ use tercet_proto::v1::salvage_report::Statement;
 use tercet_replica::succession::salvage::OldLog;
 use tercet_replica::succession::tail;
 use tercet_storage::LogPoint;
-use tercet_storage::mutants::Mutant;
 
 use crate::control::Control;
 use crate::error::Error;
@@ -218,9 +217,6 @@ impl Abandoned {
 
     /// Whether a source may hold something that no salvage has seen. Only its name can tell if the report has no ends.
     pub fn has_not_seen(&self, end: &v1::OldEnd) -> bool {
-        if Mutant::ClosedForGood.is_planted() && !self.is_open() {
-            return false;
-        }
         let Some(evidence) = self.report().evidence.as_ref().filter(|_| !end.groups.is_empty()) else {
             let is_needless = end.node_id == 0 && self.stored.state() == State::Salvaged;
             return !is_needless && !self.has_read_by_name(&source_name(end));

@@ -46,7 +46,6 @@ use std::collections::BTreeSet;
 use tercet_ledger::old_ends::{End as _, is_proven_salvaged};
 use tercet_ledger::placement::Voter;
 use tercet_storage::LogPoint;
-use tercet_storage::mutants::Mutant;
 
 pub use self::changes::{Change, access_file};
 use self::coverage::Coverage;
@@ -86,7 +85,7 @@ impl<'a> Salvage<'a> {
     pub fn may_hold_more(&self, AtHand { owner, end }: &AtHand) -> bool {
         let history = &self.all[*owner];
         let is_in_scope = match self.order.scope {
-            Scope::All => history.is_tracked && !Mutant::ClosedForGood.is_planted(),
+            Scope::All => history.is_tracked,
             Scope::Only(_) => false,
             Scope::Through(newest) => history.is_tracked && *owner <= newest,
         };
@@ -153,7 +152,7 @@ impl<'a> Salvage<'a> {
                 .map(|branch| branch.replay(&places, sources))
                 .collect::<Result<Vec<_>, _>>()?;
             let mut partings = Vec::new();
-            for (at, branch) in replayed.iter().enumerate().filter(|_| !Mutant::ForkDismissed.is_planted()) {
+            for (at, branch) in replayed.iter().enumerate() {
                 for group in &branch.groups {
                     partings.extend(
                         parting::early_parting(self.client, &present, group)

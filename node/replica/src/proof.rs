@@ -28,7 +28,6 @@ use std::path::{Path, PathBuf};
 use tercet_base::durable;
 use tercet_proto::canonical::{CanonicalError, Reader, sha256};
 use tercet_storage::files;
-use tercet_storage::mutants::Mutant;
 
 const MAGIC: [u8; 4] = *b"TCPF";
 const VERSION: u8 = 1;
@@ -75,8 +74,7 @@ impl Proof {
     #[must_use]
     pub fn degraded_not_before_us(&self) -> Option<i64> {
         let after_us = i64::try_from(self.degrade_after_ms).ok()?.checked_mul(1_000)?;
-        let quorum_us = if Mutant::EchoAlone.is_planted() { self.echoed_us } else { self.quorum_us };
-        let known_us = self.echoed_us.min(quorum_us);
+        let known_us = self.echoed_us.min(self.quorum_us);
         (self.adaptive && self.degraded_since == 0).then(|| known_us.saturating_add(after_us))
     }
 
@@ -306,7 +304,7 @@ impl ProofGate {
             std::cmp::Ordering::Equal => self.matched.1 = self.matched.1.max(matched),
             std::cmp::Ordering::Greater => self.matched = (offered.term, matched),
         }
-        if offered.geo_acked > self.matched.1 && !Mutant::TupleBeforeFlush.is_planted() {
+        if offered.geo_acked > self.matched.1 {
             return None;
         }
         self.geo_acked = self.geo_acked.max(offered.geo_acked);

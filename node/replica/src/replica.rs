@@ -67,7 +67,6 @@ use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime, Membership, Topology};
 use tercet_storage::index::Index;
-use tercet_storage::mutants::Mutant;
 use tercet_storage::{Done, LogError, SegmentLog};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -460,7 +459,7 @@ async fn begin(
     let applied = restored.as_ref().map(|ledger| ledger.applied().map(|(_, index)| index));
     let may_copy = applied.is_some_and(|applied| copy::is_replay_long(&log, group, applied));
     let needs_store = |applied| archive::needs_store(&log, group, applied);
-    if is_held_back(&log, group)
+    if log.is_damaged(group)
         || is_lost()
         || applied.is_some_and(needs_store)
         || may_copy && !params.rivals.is_empty()
@@ -481,12 +480,6 @@ async fn begin(
         }
         Err(error) => Err(error),
     }
-}
-
-/// Whether a group must stay out of service because some of its records are lost.
-#[must_use]
-pub fn is_held_back(log: &SegmentLog, group: u32) -> bool {
-    log.is_damaged(group) && !Mutant::QuarantinedAcknowledges.is_planted()
 }
 
 /// Tells the log which groups exist. This matters when whole batches are lost and their groups are unknown: any group may have lost

@@ -7,7 +7,6 @@
 //! Invariants: the old file stays until the new one is complete; the new one has the id that is known for its place, unless it has
 //! a hole; a job that fails or is dropped leaves no file.
 
-use std::io::Write as _;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -22,7 +21,6 @@ use super::source::InFolder;
 use super::store::Archive;
 use super::types::{Codec, Cuts, Fault, STEP_BYTES, TermSpan, UnitId, UnitInfo, unit_path};
 use crate::folder::Writer;
-use crate::mutants::Mutant;
 use crate::types::{GroupId, LogRecord};
 
 /// The file is synced whenever this much is new, so that no sync holds up the log's writes for long.
@@ -304,8 +302,7 @@ impl UnitJob {
                 found: head.id,
             });
         }
-        let synced = if Mutant::PurgeBeforeSync.is_planted() { out.flush() } else { out.sync() };
-        synced.at(&self.file.path)?;
+        out.sync().at(&self.file.path)?;
         self.stage = Stage::Synced(Box::new(head));
         Ok(Progress::Working)
     }

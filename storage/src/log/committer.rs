@@ -27,7 +27,6 @@ use crate::error::LogError;
 use crate::format::{
     BLOCK_BYTES, BatchHeader, CheckpointState, CutRecord, Encrypt, Kind, encode_batch_keyed, payload_start,
 };
-use crate::mutants::Mutant;
 use crate::types::GroupId;
 
 pub(crate) struct Committer {
@@ -294,10 +293,6 @@ impl Committer {
         self.head.block += header.blocks;
         self.head.last_number = header.number;
         self.head.last_crc = crc;
-        if Mutant::AckBeforeFsync.is_planted() {
-            let dones = self.in_flight.back_mut().map(|batch| std::mem::take(&mut batch.dones));
-            dones.unwrap_or_default().into_iter().for_each(|done| done(Ok(())));
-        }
         let offset = u64::from(header.block) * BLOCK_BYTES as u64;
         self.shared.disk.submit(SegmentWrite {
             token: header.number,

@@ -16,7 +16,6 @@ use super::options::blocks_of;
 use super::shared::{QueuedEntry, Repaired, State, VoteWork, Work};
 use super::window::Window;
 use crate::format::{BLOCK_BYTES, BatchHeader, CheckpointState, CutRecord, Kind, Row, Tag, flags};
-use crate::mutants::Mutant;
 use crate::types::{GroupId, LogPoint};
 
 impl Committer {
@@ -143,11 +142,8 @@ impl Committer {
             if draft.blocks_with(1, vote.bytes.len()) > limit {
                 break;
             }
-            let Some(mut vote) = state.votes.pop_front() else { break };
+            let Some(vote) = state.votes.pop_front() else { break };
             draft.push_vote(&vote, Tag::FIRST_COPY);
-            if Mutant::VoteOnce.is_planted() {
-                draft.dones.extend(vote.done.take());
-            }
             draft.second_copies.push(vote);
         }
     }

@@ -32,7 +32,6 @@ use crate::cipher::Key;
 use crate::disk::{AlignedBuffer, Disk, DiskError, RESERVE, SegmentWrite, Wait};
 use crate::error::LogError;
 use crate::format::{BLOCK_BYTES, BatchBody, BatchHeader};
-use crate::mutants::Mutant;
 use crate::types::{GroupId, StoreId};
 use outcome::Resume;
 pub(crate) use outcome::Walked;
@@ -226,8 +225,7 @@ fn start(
         "segment {spare:?} cannot follow {segment}"
     );
     // A new segment repeats everything anyway.
-    let repeats = block > 0 && !Mutant::VoteNotRepeated.is_planted();
-    let (votes_to_repeat, votes) = if repeats { votes_to_repeat(&walked) } else { Default::default() };
+    let (votes_to_repeat, votes) = if block > 0 { votes_to_repeat(&walked) } else { Default::default() };
     // The log must state what this recovery has found before anything is written that could look like proof of the contrary. A new
     // segment begins with these statements anyway.
     let to_state = if block > 0 { statements(&walked) } else { Vec::new() };

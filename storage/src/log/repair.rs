@@ -29,7 +29,6 @@ use super::reading;
 use super::shared::{QueuedEntry, State, Work};
 use crate::error::LogError;
 use crate::format::NO_TERM;
-use crate::mutants::Mutant;
 use crate::types::{GroupId, LogRecord};
 
 /// The answer to a peer that has lost an entry.
@@ -79,7 +78,6 @@ impl SegmentLog {
         match self.read(group, index..index + 1, 0).map(|mut records| records.pop()) {
             Ok(Some(record)) if is_other(record.term) => Ok(Held::Absent),
             Ok(Some(record)) => Ok(Held::Intact(record)),
-            Err(LogError::Rot { .. }) if Mutant::UnreadableUnitAbsent.is_planted() => Ok(Held::Absent),
             Ok(None) | Err(LogError::Rot { .. }) => Ok(Held::Faulty),
             Err(error) => Err(error),
         }

@@ -14,7 +14,6 @@ use super::page::BODY_BYTES;
 use super::rows::{ROW_BYTES, Row, Rows, Seed};
 use super::writer::TableWriter;
 use crate::folder::Folder;
-use crate::mutants::Mutant;
 
 /// A merge takes at least so many tables ...
 const INPUTS_MIN: usize = 4;
@@ -115,8 +114,8 @@ pub struct Merge {
     writer: Option<TableWriter>,
     rows: Fronts<Row, Rows>,
     marks: Fronts<MarkRow, Marks>,
-    /// `None`: a mutant does not compare.
-    expected: Option<Totals>,
+    /// The sum of the inputs, which the new table must equal.
+    expected: Totals,
 }
 
 impl Merge {
@@ -127,18 +126,11 @@ impl Merge {
         path: &str,
         id: TableId,
     ) -> Result<Self, TableError> {
-        let mut rows = Fronts::new(inputs.iter().map(Table::rows))?;
+        let rows = Fronts::new(inputs.iter().map(Table::rows))?;
         let marks = Fronts::new(inputs.iter().map(Table::marks))?;
-        let totals = inputs.iter().map(Table::info).fold(Totals::default(), Totals::with);
-        let loses = Mutant::RowLostInMerge.is_planted() && rows.pop(|row| row.hash)?.is_some();
-        let writer = TableWriter::create(folder, path, id, totals.keys - u64::from(loses))?;
-        Ok(Self {
-            path: path.to_owned(),
-            writer: Some(writer),
-            rows,
-            marks,
-            expected: (!loses).then_some(totals),
-        })
+        let expected = inputs.iter().map(Table::info).fold(Totals::default(), Totals::with);
+        let writer = TableWriter::create(folder, path, id, expected.keys)?;
+        Ok(Self { path: path.to_owned(), writer: Some(writer), rows, marks, expected })
     }
 
     /// Writes about so many pages. Returns the table once it is durable under its name; its filter is not loaded. An error ends
@@ -158,9 +150,7 @@ impl Merge {
                 writer.push_mark(mark.journal, mark.first_seq, mark.log_index, &mark.value)?;
                 mark.value.len() as u64 + 16
             } else {
-                let expected = self.expected.take();
-                let is_complete =
-                    |info: &TableInfo| expected.is_none_or(|sum| sum == Totals::default().with(info));
+                let is_complete = |info: &TableInfo| self.expected == Totals::default().with(info);
                 return writer.finish_if(is_complete).map(Some);
             };
             bytes_left = bytes_left.saturating_sub(written);

@@ -16,7 +16,6 @@ use super::marks::{Key, TreeBuilder};
 use super::page::{self, BODY_BYTES, Kind, PAGE_BYTES};
 use super::rows::{KeyHash, Row};
 use crate::folder::{Folder, Writer, parent};
-use crate::mutants::Mutant;
 
 /// So many pages are written at once.
 const BUFFER_PAGES: usize = 64;
@@ -234,13 +233,11 @@ impl TableWriter {
     }
 
     fn publish(&mut self) -> io::Result<()> {
-        let (output, syncs) = (&mut self.output, !Mutant::TableListedEarly.is_planted());
-        output.write(syncs)?;
+        let output = &mut self.output;
+        output.write(true)?;
         output.folder.rename(&output.path, &self.path)?;
         output.path.clone_from(&self.path);
-        if syncs {
-            output.folder.sync_dir(parent(&self.path))?;
-        }
+        output.folder.sync_dir(parent(&self.path))?;
         // From here on the file stays.
         output.file = None;
         Ok(())

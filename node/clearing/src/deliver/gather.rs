@@ -12,7 +12,6 @@ use tercet_iso20022::message::MessageType;
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
-use tercet_storage::mutants::Mutant;
 
 use super::batch::Batch;
 use super::declared::Declared;
@@ -111,8 +110,9 @@ impl<'a> Gatherer<'a> {
 
     /// Takes out the last item, if it undoes a POST, so that further shares may follow it.
     fn take_open_return(&mut self) -> Option<Item> {
-        let joins_shares = self.declared.has_payment_rules && !Mutant::SharesDelivered.is_planted();
-        let is_open = |item: &Item| joins_shares && item.target.as_ref().is_some_and(|it| it.hold.is_some());
+        let is_open = |item: &Item| {
+            self.declared.has_payment_rules && item.target.as_ref().is_some_and(|it| it.hold.is_some())
+        };
         self.items.pop_back_if(|item| item.as_ref().is_ok_and(is_open))?.ok()
     }
 

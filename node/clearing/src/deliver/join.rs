@@ -10,7 +10,6 @@
 //! Invariants: nothing is declared void unless the operator has named that very seq; a decision is recorded before any file shows it.
 
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use super::declared::banks;
 use super::fork;
@@ -163,7 +162,7 @@ impl Run<'_> {
     /// The banks that have collected more files than `known` has.
     fn banks_ahead(&self, known: &Progress) -> LastFiles {
         let mut ahead = self.order.last_files.clone();
-        ahead.retain(|bank, last| *last > known.files_of(bank) && !Mutant::LostFilesIgnored.is_planted());
+        ahead.retain(|bank, last| *last > known.files_of(bank));
         ahead
     }
 

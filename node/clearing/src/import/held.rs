@@ -9,7 +9,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
-use tercet_storage::mutants::Mutant;
 
 use super::books::Books;
 use super::calendar::date_text;
@@ -175,8 +174,7 @@ impl Payment {
     fn oldest_first(&self, amount: i64, posts: &[&Paid]) -> (Shares, bool) {
         let (mut shares, mut rest) = (Shares::new(), amount);
         for post in posts {
-            let undone = self.reversals.iter().filter(|it| it.post.key == post.key);
-            let undone = undone.filter(|it| it.is_booked || Mutant::RefusedReturnCounts.is_planted());
+            let undone = self.reversals.iter().filter(|it| it.post.key == post.key && it.is_booked);
             let share = undone.fold(post.minor_units, |left, it| left.saturating_sub(it.amount)).min(rest);
             if share > 0 {
                 shares.push(((*post).clone(), share));

@@ -12,7 +12,6 @@ use tercet_proto::canonical::BusinessDate;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
-use tercet_storage::mutants::Mutant;
 
 use super::causes::Cause;
 use super::input::{Instruction, Rules};
@@ -27,7 +26,6 @@ pub(super) fn stated_seqs(back: &Transaction<'_>) -> impl Iterator<Item = u64> +
     [seq(back.clearing_system_reference), back.tx_id.strip_prefix(MADE_TX_ID).and_then(seq)]
         .into_iter()
         .flatten()
-        .filter(|_| !Mutant::StatedSeqIgnored.is_planted())
 }
 
 impl Paid {

@@ -7,7 +7,6 @@ use tercet_iso20022::message::MessageType;
 use tercet_proto::canonical::{BusinessDate, Hash, sha256};
 use tercet_proto::limits::{BUSINESS_DATE_BYTES, MAX_PAYLOAD_BYTES};
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use super::input::Instruction;
 use crate::text::hex;
@@ -31,8 +30,6 @@ pub(super) fn transaction_xml(entry: &v1::Entry) -> &[u8] {
 /// The payload of a transaction's entry, with the date that it has asked for if it is rolled.
 pub(super) fn of_transaction(it: &Instruction<'_>, rolled_from: Option<BusinessDate>) -> Vec<u8> {
     let withheld = stand_in(it.part.kind, it.part.rules.order.payload, it.xml);
-    let withheld =
-        withheld.or((Mutant::RowLosesCustomer.is_planted() && it.part.is_table()).then(String::new));
     let kept = withheld.map_or_else(|| it.payload().into_owned(), String::into_bytes);
     let Some(noted) = rolled_from.map(|date| ASKED_DATE.join(&date.to_string()).into_bytes()) else {
         return kept;

@@ -9,7 +9,6 @@ use tercet_ledger::identity::Origin;
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
-use tercet_storage::mutants::Mutant;
 
 use super::books::{Attempts, Books};
 use super::causes::Cause;
@@ -149,7 +148,7 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
         Some(Earlier::Obstacle(cause)) => bar = bar.or(Some(cause)),
         None => {}
     }
-    if let Some(last) = own.last().filter(|_| !Mutant::RejectionForgotten.is_planted()) {
+    if let Some(last) = own.last() {
         if !(is_note(last) && !is_tombstone(last) && it.is_confirmed_by_name() && own.len() < LAST_ATTEMPT) {
             return Some(answered(it, last, Outcome::known(last)));
         }
@@ -157,7 +156,6 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
             (own.len() + 1, may_learn(it, last).then(|| Box::new(Outcome::known(last))));
     }
     if !found.of(&places.refused).is_empty()
-        && !Mutant::SenderForgotten.is_planted()
         && (!it.is_confirmed() || it.objection == Some(Cause::OtherSender))
     {
         return Some(State::Decided(Outcome { is_known: true, ..Cause::OtherSender.into() }));

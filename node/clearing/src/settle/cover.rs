@@ -14,7 +14,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
-use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, participant_of, refused};
 use super::claims::is_own;
@@ -216,8 +215,7 @@ async fn shortfalls(
     found.extend(&exposure.found);
     let has_defaulted = |bank: &str| {
         let is_same = |other: &str| books.is_same_bank(other, bank);
-        paid.keys().copied().chain(record.defaulters()).any(is_same)
-            || (exposure.is_in_default(books, bank) && !Mutant::DefaulterShares.is_planted())
+        paid.keys().copied().chain(record.defaulters()).any(is_same) || exposure.is_in_default(books, bank)
     };
     for source in &mut sources {
         if let Some(keeper) = &source.keeper

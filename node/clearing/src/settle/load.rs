@@ -9,7 +9,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
-use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, refused, settlement_in};
 use super::claims::{claim_account, postings_of};
@@ -139,12 +138,11 @@ async fn judge(
             entry.kind() == Kind::Adjustment && entry.postings == postings_of(movements[at], currency)
         })
     };
-    let fault =
-        if !found.is_empty() && found.iter().enumerate().all(agrees) || Mutant::RecordsTrusted.is_planted() {
-            against_author(books, &step.stored).await?
-        } else {
-            Some("its postings do not agree with it".to_owned())
-        };
+    let fault = if !found.is_empty() && found.iter().enumerate().all(agrees) {
+        against_author(books, &step.stored).await?
+    } else {
+        Some("its postings do not agree with it".to_owned())
+    };
     step.is_rejected = !counts(books, &step.stored, fault, suspects).await?;
     for (at, stored) in found.iter().enumerate().filter(|_| !step.is_rejected) {
         let Some(undone) = stored.as_ref().and_then(|stored| stored.undone.as_ref()) else { continue };

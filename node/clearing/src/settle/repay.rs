@@ -10,7 +10,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::get_entry_request::By;
-use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, refused};
 use super::claims::note;
@@ -68,7 +67,7 @@ fn distribute(record: &Record, mut repay: Repay) -> Option<Repay> {
     let after = |repay: &Repay| record.with(Deed::Repay(repay.clone()));
     repay.parts = give_back(repay.amount, &after(&repay).owed_by(&repay.bank))?;
     // Each round lowers a debt, so this ends.
-    while !Mutant::SetOffForgotten.is_planted() {
+    loop {
         let (record, paid) = (after(&repay), Repay { replaces: None, ..repay.clone() }.nets());
         let owed = |(bank, net): (String, i128)| {
             Some((i64::try_from(net.min(record.debt_of(&bank))).ok().filter(|owed| *owed > 0)?, bank))
@@ -120,8 +119,7 @@ async fn attempt(context: Context<'_>, order: &Order, args: &RepayOrder) -> Resu
     }
     let same =
         task.record.repayments().filter(|(_, _, repay)| plain(&repay.reference) == plain(&args.reference));
-    let known = same.last().filter(|_| args.correct || !Mutant::RepaidTwice.is_planted());
-    let known = known.map(|(number, step, repay)| (number, step.is_whole(), repay.clone()));
+    let known = same.last().map(|(number, step, repay)| (number, step.is_whole(), repay.clone()));
     let replaces = match known {
         Some((number, _, repay))
             if (&repay.bank, repay.amount) == (bank, amount) && task.agrees_with(&repay.value_date) =>
@@ -303,7 +301,6 @@ async fn mark_reference(task: &mut Task<'_>, repay: &Repay) -> Result<Vec<v1::En
         .and_then(|entry| serde_json::from_slice(&entry.payload).ok());
     match (marked, against_author(books, &used).await?) {
         (Some(Marked { session: own }), None) if own == session || repay.replaces.is_some() => {}
-        (Some(_), None) if Mutant::RepaidInTwoSessions.is_planted() => {}
         (Some(_), None) => {
             task.found.risks.push(format!(
                 "{} has repaid a cover of another session already, at seq {}",

@@ -11,7 +11,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use super::books::Books;
 use super::claims::note;
@@ -56,10 +55,7 @@ pub(super) async fn against_author(
     books: &Books<'_>,
     stored: &v1::StoredEntry,
 ) -> Result<Option<String>, Failure> {
-    let table = books.access.get_or_try_init(|| read_table(books)).await?;
-    let Some(table) = table.as_ref().filter(|_| !Mutant::RecordsTrusted.is_planted()) else {
-        return Ok(None);
-    };
+    let Some(table) = books.access.get_or_try_init(|| read_table(books)).await? else { return Ok(None) };
     let author = quote(&stored.author);
     match author_in(table, &books.journal.name, &stored.author) {
         Author::Operator => {}

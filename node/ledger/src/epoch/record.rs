@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 
 use tercet_proto::canonical::{CanonicalError, Reader, sha256};
 use tercet_storage::LogPoint;
-use tercet_storage::mutants::Mutant;
 
 use super::{Epoch, EpochId};
 
@@ -163,9 +162,7 @@ impl Record {
         let groups = said.iter().map(Vec::len).min().unwrap_or(0);
         let of_group = |group: usize| {
             let starts = || said.iter().filter_map(move |starts| starts.get(group));
-            let ends = starts().map(|start| (start.last.term, start.last.index));
-            let last = if Mutant::LeastChosen.is_planted() { ends.min() } else { ends.max() };
-            let last = last.unwrap_or_default();
+            let last = starts().map(|start| (start.last.term, start.last.index)).max().unwrap_or_default();
             let known = |contact: &Contact| contact.quorum_us.min(contact.echoed_us);
             Start {
                 last: LogPoint { term: last.0, index: last.1 },

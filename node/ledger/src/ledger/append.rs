@@ -12,7 +12,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
-use tercet_storage::mutants::Mutant;
 
 use self::conflicts::{Conflict, conflict_refusal};
 use super::booking::{Effects, Target};
@@ -28,9 +27,6 @@ use super::references::{self, Obstacle, Resolved};
 use super::repeated::Repeated;
 use super::store::LedgerError;
 use super::wording::{RefusedEntry, after_earlier_entries};
-
-/// Only a mutant uses it.
-const DAY_US: i64 = 86_400_000_000;
 
 /// The result for one entry of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -316,9 +312,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
                     }
                     None => {}
                 }
-                if result.is_booked() || !Mutant::RefusalForgotten.is_planted() {
-                    self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
-                }
+                self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
                 if !result.is_booked() {
                     self.refused.push((self.seq, result));
                 }
@@ -344,8 +338,10 @@ impl<'a, 'p> Attempt<'a, 'p> {
         entry: &EntryView<'p>,
         target: &Found<'p>,
     ) -> Result<bool, LedgerError> {
+        if self.declined.is_some() {
+            return Ok(false);
+        }
         let target = match entry.kind() {
-            _ if self.declined.is_some() || Mutant::ReferencesUnclaimed.is_planted() => return Ok(false),
             Kind::Reversal | Kind::Post => match target {
                 Found::Target(Ok(Some(target))) if target.relation != Relation::Reverses => {
                     Some(&target.entry)
@@ -420,11 +416,6 @@ impl<'a, 'p> Attempt<'a, 'p> {
             }
         };
         let refused = match self.journal.book(self.seq, (entry, hashes), target, &mut self.effects) {
-            Ok(booking) if Mutant::SessionByClock.is_planted() => {
-                let days = (self.recorded_at_us - self.journal.creation().created_at_us) / DAY_US;
-                let session = u32::try_from(days).unwrap_or(0) + 1;
-                return Ok((Booking { session, ..booking }, EntryResult::BOOKED));
-            }
             Ok(booking) => return Ok((booking, EntryResult::BOOKED)),
             Err(refused) => refused,
         };
@@ -503,7 +494,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         let witness = witness.filter(|witness| known.content == first_bytes(&witness.hash));
         let target = witness.and_then(|it| Some((EntryView::of_content(it.content).ok()?, it.hash)));
         let Some((target, hash)) = target else { return Ok(Found::Unwitnessed) };
-        if hash != link.content_hash && !Mutant::WitnessUnchecked.is_planted() {
+        if hash != link.content_hash {
             return refuse(Reason::TargetMismatch);
         }
         if known.is_refused() {

@@ -285,16 +285,6 @@ impl Balances {
         terms.held.subtract(line, expires_on);
     }
 
-    /// Forgets everything that is reserved.
-    #[cfg(feature = "mutants")]
-    pub(super) fn forget_held(&mut self) {
-        for balance in 0..self.table.len() {
-            if let Some(terms) = &mut self.table.value_mut(balance).terms {
-                terms.held = terms::Held::default();
-            }
-        }
-    }
-
     /// A balance that is about to change.
     #[inline]
     fn touch(&mut self, balance: u32) -> &mut Slot {

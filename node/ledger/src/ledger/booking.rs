@@ -15,7 +15,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
-use tercet_storage::mutants::Mutant;
 
 use super::accounts::Account;
 use super::balances::{Line, Mark, OpeningsVersion, SinceCutoff};
@@ -173,12 +172,8 @@ impl Journal {
     ) -> Result<(), Refused> {
         let (booking, mut lines) = (self.days.open_booking(), Lines::new());
         self.find_lines((entry, hashes), &mut lines)?;
-        if Mutant::SettlementCounted.is_planted() {
-            self.post(&lines, booking, effects);
-        } else {
-            lines.iter().for_each(|line| self.balances.add(line));
-            effects.settled.extend(lines);
-        }
+        lines.iter().for_each(|line| self.balances.add(line));
+        effects.settled.extend(lines);
         effects.counts.count(&booking, false);
         Ok(())
     }
@@ -246,8 +241,7 @@ impl Journal {
 
     /// An alias has no cap. What was booked under it before can still be posted, reversed and settled.
     fn ensure_no_alias(&self, entry: &EntryView<'_>) -> Result<(), Refused> {
-        let is_new_money = matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Adjustment)
-            && !Mutant::AliasPosted.is_planted();
+        let is_new_money = matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Adjustment);
         let at =
             entry.postings().position(|posting| is_new_money && self.alias_target(posting.account).is_some());
         at.map_or(Ok(()), |at| Err(Refused::at(Reason::AccountUnknown, at)))
@@ -492,10 +486,6 @@ impl Journal {
             self.fates.set(hold, fate);
         }
         if let Some(change) = effects.day {
-            #[cfg(feature = "mutants")]
-            if Mutant::HeldForgotten.is_planted() {
-                self.balances.forget_held();
-            }
             let names = self.names();
             self.days.change(change, log_index, &names);
             self.renew_caps();

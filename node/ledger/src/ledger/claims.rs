@@ -13,7 +13,6 @@ use tercet_proto::canonical::{EntryView, HashedEntry};
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
-use tercet_storage::mutants::Mutant;
 
 use self::banks::{Spelling, banks, spellings};
 use super::claim_chain::{Chain, Claimant, content};
@@ -118,7 +117,7 @@ impl Inquiry<'_> {
             let Some(old) = next else { break };
             if self.adopted == Some(old.seq) || (self.is_companion)(old.seq) {
                 // A payment keeps the claim for all of its request. A hold may end.
-                claims &= self.adopted.is_none() && old.is_hold && !Mutant::OnlyFirstHoldClaims.is_planted();
+                claims &= self.adopted.is_none() && old.is_hold;
                 break;
             }
             self.compare(visit, &old);
@@ -272,11 +271,12 @@ impl Inquiry<'_> {
         // A program may have copied the id from the payment, and then a file's RtrId says nothing against it.
         let own_id = id.filter(|_| facts.form.is_imported() || id != Ids::of(returned).instruction);
         self.facts = Facts { id: own_id.map_or(0, digest), ..facts };
-        let name = match id {
-            _ if returned.kind() == Kind::Post && !Mutant::ReturnClaimsPost.is_planted() => held_name,
-            id => id.map(|id| {
+        let name = if returned.kind() == Kind::Post {
+            held_name
+        } else {
+            id.map(|id| {
                 payment::return_name(id, returned.key(), &returned.to_proto().references.unwrap_or_default())
-            }),
+            })
         };
         if let Some(id) = id {
             let visit = Visit { claims: false, ..Visit::new(Rule::ReturnId, &[]) };
@@ -349,7 +349,6 @@ fn are_companions(one: &EntryView<'_>, other: &EntryView<'_>) -> bool {
     [one, other].iter().all(|it| Label::of(it.key()) == Some(Label::Part))
         || links(Relation::Posts).is_some_and(|(hold, other)| hold == other)
         || links(Relation::Returns).is_some_and(|(post, other)| post != other)
-        || Mutant::RepeatedInRequest.is_planted()
 }
 
 /// What the parts of one payment move together. With a fee, its payee gets less than its payer pays.

@@ -8,7 +8,6 @@ use tercet_proto::text::quote;
 use tercet_proto::text::spelling::is_plain;
 use tercet_proto::v1::Condition;
 use tercet_proto::v1::settlement::Stage;
-use tercet_storage::mutants::Mutant;
 
 use super::balances::BalanceRow;
 use super::command::{AppendView, Clause};
@@ -129,7 +128,7 @@ pub(super) fn judge(
     let record_of = |key: &str| {
         keys.journal_key(journal.id, key).map(|key| keys.find(&key)).transpose().map(Option::flatten)
     };
-    for (at, clause) in view.clauses().enumerate().filter(|_| !Mutant::ConditionsIgnored.is_planted()) {
+    for (at, clause) in view.clauses().enumerate() {
         if journal.is_production()
             && let Some(unknown) = unknown_in(journal, clause)
         {

@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tercet_proto::limits::MAX_KEY_BYTES;
 use tercet_storage::index::{SortedChanges, Tables};
-use tercet_storage::mutants::Mutant;
 use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
 
 use super::facts::{Fact, FactRows};
@@ -235,9 +234,7 @@ impl Keys {
     /// Asks the tables about the keys of a proposal in one batch. The keys must not outlive it, because a new table may have them.
     pub(super) fn ask_tables(&self, keys: &mut [Option<JournalKey>]) {
         let hashes: Vec<KeyHash> = keys.iter().flatten().map(|key| key.hash).collect();
-        let shift = usize::from(Mutant::FiltersMismatched.is_planted() && keys.iter().any(Option::is_none));
-        let answers = self.tables.may_have(&hashes).into_iter().skip(shift);
-        for (key, may_have) in keys.iter_mut().flatten().zip(answers) {
+        for (key, may_have) in keys.iter_mut().flatten().zip(self.tables.may_have(&hashes)) {
             key.may_be_in_tables = may_have;
         }
         // Each request prefetches its own keys, but one with a single entry has nothing to overlap that with.

@@ -61,9 +61,6 @@ pub struct RegimeState {
     /// The reason in the last record that changed the regime.
     reason: String,
     dirty: bool,
-    /// The last proposer. Only a mutant uses it.
-    #[cfg(feature = "mutants")]
-    leader: u64,
 }
 
 impl RegimeState {
@@ -97,18 +94,6 @@ impl RegimeState {
     /// The log indexes of the entries of class `geo` that the log does not know to be placed, newest first.
     pub fn waiting_indexes(&self) -> impl Iterator<Item = u64> + '_ {
         self.waiting.iter().rev().map(|(index, _)| *index)
-    }
-
-    /// A proposal of this leader is about to be applied. The spent budget must not depend on the leader.
-    #[cfg(feature = "mutants")]
-    pub(super) fn led_by(&mut self, leader: u64) {
-        let is_another = std::mem::replace(&mut self.leader, leader) != leader;
-        if is_another
-            && tercet_storage::mutants::Mutant::BudgetForgotten.is_planted()
-            && let Some(degraded) = &mut self.degraded
-        {
-            (degraded.spent, degraded.exhausted) = (Cost::default(), None);
-        }
     }
 
     /// Everything up to `geo_watermark` is placed.

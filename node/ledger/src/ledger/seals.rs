@@ -5,7 +5,6 @@
 use tercet_proto::canonical::{BusinessDate, Hash, Reader, SealView};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_storage::mutants::Mutant;
 
 use super::kept::Stored;
 use super::store::{self, LedgerError};
@@ -33,7 +32,6 @@ impl Seal {
             return Err(Refusal::new(Reason::DayOpen, "day_seal.date", format!("{date} is not frozen")));
         }
         let why = match last {
-            _ if Mutant::SealUnchained.is_planted() => return Ok(()),
             Some((last, _)) if last >= date => format!("the dates through {last} are sealed already"),
             Some((last, hash)) if hash != seal.previous_day_hash => {
                 format!("the last seal is that of {last}: seal the dates between them first")

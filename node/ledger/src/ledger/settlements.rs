@@ -14,7 +14,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
-use tercet_storage::mutants::Mutant;
 
 use super::accounts::Accounts;
 use super::days::{self, SessionRecord};
@@ -138,7 +137,7 @@ impl Settling {
             return session.take_correction(accounts, body, postings);
         }
         let before = session.before.0.get(&body.currency);
-        if let Some(done) = before.filter(|done| done.final_seq > 0 && !Mutant::SettledTwice.is_planted()) {
+        if let Some(done) = before.filter(|done| done.final_seq > 0) {
             let (seq, reference) = (done.final_seq.to_string(), &done.reference);
             let why =
                 format!("entry {seq} has settled session {number} in {currency}, as {}", quote(reference));

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tercet_storage::index::{FilterLease, SortedChanges, Tables};
-use tercet_storage::mutants::Mutant;
 use tercet_storage::table::{
     self, Filter, KeyHash, MarkRow, RECORD_BYTES, Row, Seed, Table, TableError, TableId, TableInfo,
     TableWriter, path_of,
@@ -275,11 +274,7 @@ impl TableSet {
 
     #[inline]
     pub(super) fn find(&self, hash: KeyHash) -> Result<Option<KeyRecord>, LedgerError> {
-        let found = self.read(|| match table::find(&self.tables, hash) {
-            Err(_) if Mutant::BadPageIsNew.is_planted() => Ok(None),
-            found => found,
-        })?;
-        Ok(found.filter(|_| !Mutant::KeysLost.is_planted()).map(KeyRecord::from_bytes))
+        Ok(self.read(|| table::find(&self.tables, hash))?.map(KeyRecord::from_bytes))
     }
 
     /// The record with this hash, and the place of the table that has it.

@@ -9,7 +9,6 @@ use tercet_proto::canonical::EntryView;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use super::Ledger;
 use super::holds::Hold;
@@ -126,8 +125,7 @@ impl Ledger {
         is_recovering: bool,
     ) -> Result<TimedHolds<'a>, LedgerError> {
         let break_index = self.catalog.newest_epoch().map(|opened| opened.index).max(self.reborn_at());
-        let break_index =
-            break_index.filter(|_| is_recovering && !Mutant::InheritedHoldsTimeOut.is_planted());
+        let break_index = break_index.filter(|_| is_recovering);
         let head = break_index.map(|index| self.head_at(journal.name(), index)).transpose()?;
         Ok(TimedHolds {
             ledger: self,

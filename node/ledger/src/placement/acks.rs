@@ -9,8 +9,6 @@
 
 use std::collections::BTreeMap;
 
-use tercet_storage::mutants::Mutant;
-
 use super::{Class, Voter, Watermarks, majority_mark, watermark};
 
 /// The acknowledgements in one term; see the module's description. Made again for every term that this node leads.
@@ -78,9 +76,7 @@ impl Acks {
 
     /// Forgets a node's acknowledgements because its data directory was replaced.
     pub fn forget(&mut self, node_id: u64) {
-        if !Mutant::IncarnationIgnored.is_planted() {
-            self.by_node.remove(&node_id);
-        }
+        self.by_node.remove(&node_id);
     }
 
     /// The index through which each node has acknowledged the log.
@@ -109,7 +105,7 @@ impl Acks {
             Class::City => &mut self.placed.city,
             Class::Geo => &mut self.placed.geo,
         };
-        if reached > *kept && (reached >= self.own_from || Mutant::OlderTermsPlaced.is_planted()) {
+        if reached > *kept && reached >= self.own_from {
             *kept = reached;
         }
         *kept

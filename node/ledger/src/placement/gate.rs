@@ -23,7 +23,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use self::contact::Contacts;
 use super::{
@@ -207,7 +206,7 @@ impl<T> Gate<T> {
         self.leading = Some(Leading {
             acks,
             contacts: Contacts::new(now.since_start),
-            inherited: if Mutant::InheritedForgotten.is_planted() { 0 } else { start.last },
+            inherited: start.last,
             leaving: None,
             processes: BTreeMap::new(),
         });
@@ -382,9 +381,6 @@ impl<T> Gate<T> {
         if self.is_alone {
             let index = leading.acks.alone_watermark(&halves);
             self.placed.learn_alone(index);
-            if Mutant::AloneAsCity.is_planted() {
-                self.placed.learn(Watermarks { city: index, geo: 0 });
-            }
         }
         let mut released = Vec::new();
         for class in Class::ALL {
@@ -404,11 +400,6 @@ impl<T> Gate<T> {
     /// Holds a reply until `index`, proposed or read in `term`, is placed as `class` demands. This node has either begun to lead
     /// that term, or the term is over.
     pub fn hold(&mut self, term: u64, index: u64, class: Class, reply: T, now: Moment) -> Released<T> {
-        if Mutant::GateIgnored.is_planted() {
-            let durability_class = v1::DurabilityClass::from(class).into();
-            let attestation = v1::Attestation { durability_class, ..Default::default() };
-            return vec![(reply, Release::Placed(attestation.into()))];
-        }
         if self.leading(term).is_none() {
             return vec![(reply, Release::Demoted)];
         }

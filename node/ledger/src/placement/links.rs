@@ -9,8 +9,6 @@
 
 use std::collections::BTreeSet;
 
-use tercet_storage::mutants::Mutant;
-
 /// The voters among `left` that may be elected, each with the voters that it reaches, itself included. Empty if the election is not
 /// certain. `is_enough` says whether a leader can work with a set of voters.
 #[must_use]
@@ -20,8 +18,7 @@ pub fn electable(
     is_enough: impl Fn(&BTreeSet<u64>) -> bool,
 ) -> Vec<(u64, BTreeSet<u64>)> {
     let reached_by = |node: u64, among: &BTreeSet<u64>| -> BTreeSet<u64> {
-        let is_reached =
-            |other: &u64| *other == node || reaches(node, *other) || Mutant::LinksIgnored.is_planted();
+        let is_reached = |other: &u64| *other == node || reaches(node, *other);
         among.iter().copied().filter(is_reached).collect()
     };
     let mut core = left.clone();

@@ -15,7 +15,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Pending;
 use tercet_replica::succession::salvage::commands::{Remedy, Setting, remedy};
 use tercet_replica::succession::salvage::{History, Note};
-use tercet_storage::mutants::Mutant;
 
 use crate::abandoned::recovery;
 use crate::control::Control;
@@ -43,9 +42,7 @@ pub fn access_file(toml: &str) -> String {
 /// `was_restored`: a restore has since given the cluster a new topology, and has dropped the policy and preference with the old one.
 pub(super) fn lost_changes<'h>(groups: &'h [History<'_>], was_restored: bool) -> Vec<Change<'h>> {
     let mut last = BTreeMap::new();
-    for note in
-        groups.iter().flat_map(|group| &group.notes).filter(|_| !Mutant::ChangesForgotten.is_planted())
-    {
+    for note in groups.iter().flat_map(|group| &group.notes) {
         if let Note::Command { group, index, command } = note
             && let Remedy::Decide(setting) = remedy(command)
             && (!was_restored || matches!(setting, Setting::Access(_) | Setting::Level(_)))

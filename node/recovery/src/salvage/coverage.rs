@@ -11,14 +11,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_base::hex::encode as hex;
-use tercet_ledger::epoch::{Epoch, Record, Standing};
+use tercet_ledger::epoch::{Epoch, Record};
 use tercet_ledger::old_ends::{End as _, merge};
 use tercet_proto::v1::abandoned_history::State as HistoryState;
 use tercet_proto::v1::old_end::{Basis, State};
 use tercet_proto::v1::salvage_report::{Evidence, Statement};
 use tercet_proto::v1::{self, OldEnd};
 use tercet_replica::succession::salvage::{Held, History};
-use tercet_storage::mutants::Mutant;
 
 use super::order::Order;
 use super::sources::{Branch, Directory, Replayed, lost_records, records, takeovers};
@@ -91,9 +90,6 @@ pub(super) fn judge(
             group.judge_by(&verdict.certainly_held, &verdict.probably_held);
         }
         verdicts.extend(own);
-    }
-    if Mutant::EndsIgnored.is_planted() {
-        reached.clone_from(&facts.ends);
     }
     // An end without records only names an epoch, and an unread epoch has its own gap.
     let is_missed = |end: &&OldEnd| !end.groups.is_empty() && !reached.contains(end) && facts.is_needed(end);
@@ -217,9 +213,6 @@ impl<'a> Facts<'a> {
     /// The end of a directory as the statement of whoever has called it final.
     fn as_stated(&self, end: &OldEnd, directory: &Directory) -> Option<OldEnd> {
         let stored = &self.history.stored;
-        if Mutant::EndsIgnored.is_planted() && directory.state.standing == Standing::Fenced {
-            return Some(OldEnd { basis: Basis::Fenced.into(), ..end.clone() });
-        }
         // A report without evidence is its sender's statement about the sources that it names.
         let has_closed_it = stored.state() == HistoryState::Salvaged
             && self.history.report().evidence.is_none()
@@ -250,10 +243,7 @@ impl<'a> Facts<'a> {
             let has_watched =
                 record.groups.get(group as usize).is_some_and(|start| start.contact.is_vouched());
             let was_fenced = record.follows != branch.epoch;
-            let is_believed = weakest == Basis::Stated
-                || has_watched
-                || was_fenced
-                || Mutant::SurvivorBelieved.is_planted();
+            let is_believed = weakest == Basis::Stated || has_watched || was_fenced;
             is_believed && record.losses.iter().all(|loss| loss.group != group)
         };
         let carried = self.history.carried_on(branch.epoch, &self.takeovers).filter(counts);
@@ -279,10 +269,7 @@ impl<'a> Facts<'a> {
             || self.branches.iter().filter(|branch| branch.epoch == source.epoch).count() > 1;
         let has_gone_back = ends.iter().any(|end| self.is_outgrown(end))
             || groups.iter().any(|group| group.contradicts(&held(group, &ends)));
-        let is_doubted = has_forked
-            || has_gone_back
-                && !Mutant::SnapshotsBelieved.is_planted()
-                && !Mutant::SurvivorBelieved.is_planted();
+        let is_doubted = has_forked || has_gone_back;
         let is_stated_again = |end: &OldEnd| {
             let mut copies = self.directories().filter(|(own, _)| own.is_same(end));
             weakest == Basis::Stated
@@ -476,7 +463,7 @@ impl<'a> Facts<'a> {
 
 #[cfg(test)]
 mod tests {
-    use tercet_ledger::epoch;
+    use tercet_ledger::epoch::{self, Standing};
 
     use super::*;
 

@@ -15,7 +15,6 @@ use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_replica::succession::ends::record_at;
 use tercet_replica::succession::logs::committed_index;
 use tercet_replica::succession::salvage::OldLog;
-use tercet_storage::mutants::Mutant;
 
 /// Whether `later` has another record than `earlier` at an index, or ends before it. None: one of the records cannot be read.
 fn differs_at(earlier: &OldLog, later: &OldLog, group: u32, index: u64) -> Option<bool> {
@@ -49,19 +48,17 @@ pub(super) fn has_resumed(epoch: Epoch, known: &[OldEnd]) -> bool {
 pub(super) fn have_forked(mut pair: [(&OldLog, &OldEnd); 2], known: &[OldEnd]) -> bool {
     let has_resumed = has_resumed(pair[0].1.in_epoch(), known);
     let mut groups = (0..).take(pair[0].1.groups.len());
-    !Mutant::ForkDismissed.is_planted()
-        && groups.any(|group| {
-            pair.sort_by_key(|(_, end)| end.point(group));
-            let [(earlier, end), (later, _)] = pair;
-            let last = end.point(group);
-            let has_term_twice = later.log.point(group, last.index) == Some(last);
-            let has_other_end = known.iter().any(|other| end.is_outgrown_by(other));
-            let differs =
-                |index| differs_at(earlier, later, group, index).unwrap_or(has_resumed && index > 0);
-            differs(last.index)
-                && (has_resumed
-                    || has_term_twice
-                    || has_other_end
-                    || differs(committed(earlier, group, last.index)))
-        })
+    groups.any(|group| {
+        pair.sort_by_key(|(_, end)| end.point(group));
+        let [(earlier, end), (later, _)] = pair;
+        let last = end.point(group);
+        let has_term_twice = later.log.point(group, last.index) == Some(last);
+        let has_other_end = known.iter().any(|other| end.is_outgrown_by(other));
+        let differs = |index| differs_at(earlier, later, group, index).unwrap_or(has_resumed && index > 0);
+        differs(last.index)
+            && (has_resumed
+                || has_term_twice
+                || has_other_end
+                || differs(committed(earlier, group, last.index)))
+    })
 }

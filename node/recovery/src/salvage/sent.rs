@@ -10,7 +10,6 @@ use std::collections::HashMap;
 use tercet_ledger::records::is_delivery_key;
 use tercet_proto::v1::entry::Kind;
 use tercet_replica::succession::salvage::Evidence;
-use tercet_storage::mutants::Mutant;
 
 use super::outcome::{Old, Verdict, is_rejection};
 use super::repeat::is_step;
@@ -44,7 +43,6 @@ impl SentOut {
     pub(super) fn review(&self, old: &Old, mut verdict: Verdict) -> Verdict {
         let last = self.0.get(&old.salvaged.journal);
         let is_sent = (old.salvaged.evidence == Evidence::NotAcknowledged || old.is_unlikely)
-            && !Mutant::SentOutPassedOver.is_planted()
             && (old.entry.kind() != Kind::Note || is_step(&old.entry))
             && booked_seq(old).zip(last).is_some_and(|(seq, last)| seq <= *last);
         let is_shown = old.salvaged.evidence == Evidence::NotAcknowledged

@@ -23,7 +23,6 @@ use std::time::Duration;
 use futures::{Stream, TryStreamExt as _, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use tercet_storage::mutants::Mutant;
 use tercet_storage::{Done, GroupId, GroupState, LogError, LogPoint, LogRecord, SegmentLog};
 use tokio::sync::oneshot;
 
@@ -313,7 +312,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let archived = (start..end).take_while(|index| self.log.is_archived(self.group, *index));
         let points = archived.map_while(|index| self.log.point(self.group, index));
         let entries: Vec<Entry> = points.map(|point| deferred(from_point(point))).collect();
-        if entries.is_empty() || Mutant::FollowerLeftWaiting.is_planted() {
+        if entries.is_empty() {
             return self.read_piece(start..end).await;
         }
         Ok(entries)
@@ -329,14 +328,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let mut state = self.log.state(self.group);
-        if let Some(last) =
-            state.last.filter(|last| last.index > 1 && Mutant::CommittedTruncated.is_planted())
-        {
-            let kept = self.log.point(self.group, last.index - 1);
-            self.durable(|done| self.log.truncate_after(self.group, kept, done)).await?;
-            state = self.log.state(self.group);
-        }
+        let state = self.log.state(self.group);
         let purged = state.purged.map(from_point);
         let last_purged_log_id = purged.filter(|_| self.log.archive().is_none());
         Ok(LogState { last_purged_log_id, last_log_id: state.last.map(from_point).or(purged) })
@@ -400,10 +392,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
-        if Mutant::AppendFlushedEarly.is_planted() {
-            callback.io_completed(Ok(()));
-            return self.log.append_or_wait(self.group, records, Box::new(|_| ())).map_err(io_error);
-        }
         let (log, group, on_flush) = (self.log.clone(), self.group, self.on_flush.clone());
         let progress = self.progress.clone();
         let done: Done = Box::new(move |result| {

@@ -47,7 +47,6 @@ use openraft::raft::{
 use openraft::{OptionalSend, RaftMetrics, RaftNetworkFactory};
 use tercet_proto::v1;
 use tercet_storage::SegmentLog;
-use tercet_storage::mutants::Mutant;
 use tokio::time::Instant;
 
 use self::backlog::VotersEnds;
@@ -282,10 +281,10 @@ impl Network {
             last: log_id_to_wire(rpc.last_log_id.as_ref()),
             leadership_transfer: rpc.leadership_transfer_from.is_some(),
         };
-        let limit = match pre_vote {
-            _ if Mutant::VoteDeadlineFixed.is_planted() => option.soft_ttl(),
-            true => option.hard_ttl() * PRE_VOTE_TIMEOUTS,
-            false => option.hard_ttl().max(FLUSHING_CALL_TIMEOUT),
+        let limit = if pre_vote {
+            option.hard_ttl() * PRE_VOTE_TIMEOUTS
+        } else {
+            option.hard_ttl().max(FLUSHING_CALL_TIMEOUT)
         };
         let (began, asked) = (Instant::now(), self.peers.vote(self.target, request, pre_vote));
         let answer = tokio::time::timeout(limit, asked)

@@ -23,7 +23,6 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tercet_storage::SegmentLog;
 use tercet_storage::index::Index;
-use tercet_storage::mutants::Mutant;
 use tokio::sync::watch as flush_watch;
 use tokio::time::Instant;
 
@@ -329,8 +328,7 @@ impl GroupState {
     /// has no flush to wait for.
     fn is_unflushed(&self, index: u64) -> bool {
         let state = self.log.state(self.group);
-        !Mutant::CheckpointUnflushed.is_planted()
-            && state.last.is_some_and(|last| last.index >= index)
+        state.last.is_some_and(|last| last.index >= index)
             && state.durable_last.is_none_or(|durable| durable.index < index)
     }
 

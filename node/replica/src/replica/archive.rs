@@ -20,7 +20,6 @@ use std::time::Duration;
 use tercet_proto::refusal::Refusal;
 use tercet_storage::archive::{Archive, ArchiveError, Cluster, Limits};
 use tercet_storage::folder::Folder;
-use tercet_storage::mutants::Mutant;
 use tercet_storage::{LogPoint, SegmentLog, UnitScan};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -218,11 +217,8 @@ fn look(log: &SegmentLog, archive: &Archive, running: &Arc<Group>, watched: &mut
     }
     // Read before the applied index: a cut that has ended by now is applied.
     let is_cutting = watched.cut.as_ref().is_some_and(|cut| !cut.is_finished());
-    let Some((_, mut applied)) = running.state().ledger().applied() else { return Found::Nothing };
+    let Some((_, applied)) = running.state().ledger().applied() else { return Found::Nothing };
     let flushed = state.durable_last.map(|last| last.index);
-    if Mutant::UncommittedArchived.is_planted() {
-        applied = applied.max(flushed.unwrap_or(0));
-    }
     let age = log.segment_age(group, archive.next_index(group));
     match (log.find_unit_end(group, &mut watched.scan, applied, CUTS), age) {
         (Ok(Some(last)), _) if Some(last) <= flushed => {

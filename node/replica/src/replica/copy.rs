@@ -41,7 +41,6 @@ use std::time::Duration;
 use tercet_proto::topology::Agreed;
 use tercet_storage::SegmentLog;
 use tercet_storage::cipher::Key;
-use tercet_storage::mutants::Mutant;
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::{Instant, sleep};
 
@@ -72,8 +71,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a copy waits for a group 0 that no leader talks to. The node may be no member of it yet.
 const UNLED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the planted fault keeps a complete copy for another epoch.
-const MUTANT_WAIT: Duration = Duration::from_secs(20);
 
 /// The copies that a node takes and gives.
 pub(super) struct Copies {
@@ -241,16 +238,9 @@ async fn until_archiving(attempt: &Attempt) -> bool {
 pub(super) async fn install(arrived: Box<Arrived>) {
     let Arrived { attempt, manifest, wanted } = &*arrived;
     let (replica, group) = (&attempt.replica, attempt.group);
-    let is_planted = Mutant::CopyOfOlderEpoch.is_planted();
-    while is_planted && attempt.began.elapsed() < MUTANT_WAIT && attempt.is_current() {
-        sleep(RETRY_INTERVAL).await;
-    }
-    if is_planted {
-        replica.groups.until_let_go(group).await;
-    }
     let _no_other_epoch = replica.epochs.changing.lock().await;
     let _no_other_start = replica.groups.starting(group).await;
-    if !attempt.is_current() && !is_planted {
+    if !attempt.is_current() {
         return;
     }
     let running = replica.group(group).ok();

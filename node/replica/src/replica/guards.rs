@@ -9,7 +9,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
-use tercet_storage::mutants::Mutant;
 
 use super::Replica;
 
@@ -33,12 +32,7 @@ impl Replica {
         if ledger.cluster().is_none() || self.is_original(&ledger) {
             return Err(unknown());
         }
-        let skipped = if Mutant::OnlyNewestHistory.is_planted() {
-            ledger.abandoned().count().saturating_sub(1)
-        } else {
-            0
-        };
-        let open = ledger.abandoned().skip(skipped).filter(|history| history.state() == State::Open);
+        let open = ledger.abandoned().filter(|history| history.state() == State::Open);
         let confirmed: Vec<Option<Confirmed>> = open.map(premises::confirmed).collect();
         let newest = ledger.abandoned().last().map(|newest| newest.id.clone()).unwrap_or_default();
         drop(ledger);

@@ -21,7 +21,6 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -261,8 +260,7 @@ impl Clocks {
             let placed = placed_head(journal).min(*period.seqs.end());
             let (mut ages, after) = known.remove(&id).unwrap_or_else(|| (Ages::default(), id.1));
             ages.note(now, placed, duration + WALL_CLOCK_GRACE);
-            let through =
-                if Mutant::TimeoutEarly.is_planted() { placed } else { ages.older_than(now, duration) };
+            let through = ages.older_than(now, duration);
             let after = journal.first_plain_hold(after, through).map_or(after.max(through), |seq| seq - 1);
             let start = after.max(suspended_through(journal));
             if is_wanted(&id) && journal.first_plain_hold(start, through).is_some() {

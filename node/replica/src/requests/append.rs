@@ -20,7 +20,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use tercet_ledger::conversion;
-use tercet_proto::canonical::{Refused, hidden_accounts};
+use tercet_proto::canonical::hidden_accounts;
 use tercet_proto::limits::{
     MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
 };
@@ -29,7 +29,6 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
-use tercet_storage::mutants::Mutant;
 use tokio::sync::Semaphore;
 
 pub use self::bundle::append_bundle;
@@ -426,9 +425,6 @@ async fn propose_linked(
             Err(refusal) => return Proposed::Refused(refusal),
         };
         match propose_large(group, with).await {
-            Proposed::Done { outcome: Outcome::Unwitnessed, .. } if Mutant::TargetMissed.is_planted() => {
-                return Proposed::Refused(Refused::new(Reason::TargetNotFound).refusal());
-            }
             Proposed::Done { outcome: Outcome::Unwitnessed, .. } => {}
             proposed => return proposed,
         }

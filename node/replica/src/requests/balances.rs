@@ -6,7 +6,6 @@ use prost::Message;
 use tercet_proto::limits;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use super::append::group_of_journal;
 use super::asker::Asker;
@@ -84,11 +83,10 @@ fn page(
     let after = after.and_then(|cursor| cursor.split_once('\0'));
     let shown = shown_index(&ledger, journal, point)?;
     let class = journal.classes().at(shown);
-    let as_of = if Mutant::BalancesUnplaced.is_planted() { u64::MAX } else { shown };
-    let BalancePage { rows, last } = journal.balance_page(account, after, (size, ROWS_LOOKED_AT), as_of);
+    let BalancePage { rows, last } = journal.balance_page(account, after, (size, ROWS_LOOKED_AT), shown);
     let head = ledger.head_at(&request.journal, shown)?;
     let as_of_seq = head.ok_or_else(|| journal_not_found(&request.journal))?.seq;
-    let balances = messages(journal, rows, as_of);
+    let balances = messages(journal, rows, shown);
     drop(ledger);
     let next_page_token = last.map(|last| pages.token(&cursor_of(last))).unwrap_or_default();
     let balances = balances.collect();

@@ -17,7 +17,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
-use tercet_storage::mutants::Mutant;
 
 use super::asker::Asker;
 use super::entries::open_source;
@@ -121,8 +120,7 @@ pub async fn find_entries<W: Forward>(
     let index = replica.search.for_search(&source.journal, &source.dates);
     let (mut days, first, period) =
         source.period(&asker, &index, asked, Some(DEFAULT_FIND_DATES)).await.map_err(refuse)?;
-    let earlier_days =
-        if request.follow_holds && !Mutant::EarlierHoldsMissed.is_planted() { first } else { 0 };
+    let earlier_days = if request.follow_holds { first } else { 0 };
     let (days, follows_holds, from_seq) =
         (days.split_off(first - earlier_days), request.follow_holds, request.from_seq);
     let begin = move || {

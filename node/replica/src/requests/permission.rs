@@ -12,7 +12,6 @@ use tercet_proto::text::spelling::plain_form;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
-use tercet_storage::mutants::Mutant;
 
 use crate::replica::Replica;
 
@@ -43,8 +42,7 @@ pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
     };
     if !request.entries.is_empty() && request.entries.iter().all(is_progress) {
         Act::Deliver
-    } else if request.entries.iter().any(is_control) || !Mutant::RecordsTrusted.is_planted() && is_reserved()
-    {
+    } else if request.entries.iter().any(is_control) || is_reserved() {
         Act::Clear
     } else {
         Act::Append

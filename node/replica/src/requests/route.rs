@@ -12,7 +12,6 @@ use std::time::Duration;
 use tercet_proto::limits::time_for;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_storage::mutants::Mutant;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{Forwarded, Unanswered, refuse};
@@ -78,9 +77,7 @@ fn try_elsewhere<E>(unanswered: &Unanswered<E>) -> bool {
 
 /// Whether an attempt with this result may have been carried out.
 fn maybe_carried_out<E>(effect: Effect, unanswered: &Unanswered<E>) -> bool {
-    effect.writes()
-        && matches!(unanswered, Unanswered::Lost { never_sent: false, .. })
-        && !Mutant::LostIsRefused.is_planted()
+    effect.writes() && matches!(unanswered, Unanswered::Lost { never_sent: false, .. })
 }
 
 /// Converts the leader's final answer for the caller. An answer without a reason did not come from the leader's service, so the

@@ -16,7 +16,6 @@ use tercet_proto::limits::{MAX_REQUEST_BYTES, MAX_REQUEST_ENTRIES};
 use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 use tokio::sync::oneshot;
 
 use super::append::Admitted;
@@ -102,7 +101,7 @@ impl StreamOrder {
         let number = queue_of(&mut queues, &admitted.request.journal).filter(|_| !self.is_closed());
         let Some(number) = number else { return Err(self.close()) };
         let queue = &mut queues[number];
-        if queue.is_driven && !Mutant::StreamUnordered.is_planted() {
+        if queue.is_driven {
             admitted.take_geo_share_early(replica)?;
             let (wake, turn) = oneshot::channel();
             queue.waiting.push_back((admitted, Some(wake)));
@@ -238,7 +237,7 @@ struct Unsettled(VecDeque<Hash>);
 impl Unsettled {
     /// Whether a request may be carried out now.
     fn admits(&self, request: &v1::AppendRequest) -> bool {
-        self.0.is_empty() || self.is_first(request) || Mutant::UnknownOvertaken.is_planted()
+        self.0.is_empty() || self.is_first(request)
     }
 
     fn is_first(&self, request: &v1::AppendRequest) -> bool {

@@ -9,7 +9,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use crate::placement::Class;
 use crate::raft::group::Group;
@@ -33,7 +32,7 @@ pub async fn in_turn<F: Future>(
     may_queue: bool,
     mut appending: Pin<&mut F>,
 ) -> F::Output {
-    if let (Some(place), Some(group)) = (&turn, geo.filter(|_| !Mutant::GeoKeepsTurn.is_planted())) {
+    if let (Some(place), Some(group)) = (&turn, geo) {
         if may_queue || !group.is_leader() {
             place.travels();
             return appending.await;

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use super::{complete_answer, ends, greet_all, greet_own, logs, unfenced};
 use crate::epoch::{Epoch, Record, Relation, Standing, State};
@@ -321,9 +320,6 @@ pub fn later_log(node: &str, number: u64) -> String {
 
 /// Tells group 0 of every journal that it does not know. False: some are still unknown to it.
 async fn adopt_journals(node: &Replica, zero: &Group) -> bool {
-    if Mutant::MapNotAdopted.is_planted() {
-        return true;
-    }
     let mut unknown = Vec::new();
     for id in 1..node.groups.count() {
         let Ok(group) = node.group(id) else { return false };

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use super::refused;
 use tercet_proto::refusal::{Cause, Refusal};
-use tercet_storage::mutants::Mutant;
 use tercet_storage::{GroupState, LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
 use tokio::time::Instant;
 
@@ -51,12 +50,11 @@ pub async fn survey(replica: &Replica) -> Result<Vec<Start>, Refusal> {
         let last = held.unwrap_or(LogPoint { term: 0, index: 0 });
         let voted = state.vote.as_ref().and_then(|vote| decode_vote(vote).ok());
         let voted = voted.map_or(0, |vote| vote.leader_id.term);
-        let known = state.committed.filter(|_| Mutant::TailCut.is_planted());
         let committed = committed_index(&state).min(last.index);
         // The epoch that went on without a fenced node has used terms of its own.
         let given_up = epoch.fenced_by().and_then(|record| record.groups.get(group as usize));
         starts.push(Start {
-            last: known.unwrap_or(last),
+            last,
             committed: committed.min(shared_through(&epoch, group)),
             term: last.term.max(voted).max(given_up.map_or(0, |start| start.term)) + TERMS_APART,
             voters: held.map(|_| replica.id()).into_iter().collect(),
@@ -75,9 +73,7 @@ pub fn committed_index(state: &GroupState) -> u64 {
 /// The index through which the committed part of this node's log is also that of the newest epoch. A fenced node's log parts from it where the
 /// takeover that fenced it went on.
 pub(super) fn shared_through(state: &State, group: u32) -> u64 {
-    let Some(record) = state.fenced_by().filter(|_| !Mutant::LostEpochKept.is_planted()) else {
-        return u64::MAX;
-    };
+    let Some(record) = state.fenced_by() else { return u64::MAX };
     let start = record.groups.get(group as usize).filter(|_| record.follows == state.epoch);
     start.map_or(0, |start| start.committed)
 }

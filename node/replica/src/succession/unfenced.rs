@@ -11,7 +11,6 @@ use futures::future::join_all;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 use tokio::time::timeout;
 
 use super::{Answers, greeting, refused, round_trip};
@@ -109,9 +108,6 @@ pub(super) async fn send_record(node: &Replica) -> Answers {
     let (peers, limit) = (&node.params.peers, DELIVERY_TIMEOUT + round_trip(node) * 5);
     let sent = nodes(node).into_iter().map(|id| async move {
         let mut request = greeting(node, id);
-        if Mutant::FencedByGreeting.is_planted() {
-            return Some((id, timeout(limit, peers.greet(id, request)).await.ok()?.ok()?));
-        }
         // A node that was given up must be fenced whichever version it runs, and every version speaks this level.
         request.header.iter_mut().for_each(|header| header.protocol_version = level::legacy::FORMED.into());
         Some((id, timeout(limit, peers.fence(id, request)).await.ok()?.ok()?))

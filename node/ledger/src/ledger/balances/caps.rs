@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_proto::canonical::BusinessDate;
-use tercet_storage::mutants::Mutant;
 
 use super::terms::{Capped, Line, Terms, Totals, room_below_cap, signed};
 use super::{Balances, Slot};
@@ -71,7 +70,7 @@ impl Caps {
         is_hold: bool,
         (date, session): (BusinessDate, u32),
     ) -> Option<u64> {
-        let is_capped = self.open().is_some() && terms.participant > 0 && !Mutant::CreditCarried.is_planted();
+        let is_capped = self.open().is_some() && terms.participant > 0;
         let floor = terms.limit.floor.filter(|_| is_capped)?;
         let room = room_below_cap(debts(totals, terms), terms.held(date), floor);
         let net = if self.covers(session) { self.net((session, balance)) } else { earlier(totals, terms) };

@@ -22,7 +22,6 @@
 use std::ops::Range;
 
 use tercet_proto::canonical::{CanonicalError, Reader};
-use tercet_storage::mutants::Mutant;
 
 use super::super::store::{self, IndexFault, LedgerError, TAG_BALANCE, TAG_BALANCE_LOG};
 use super::openings::{OpeningsVersion, SinceCutoff};
@@ -196,9 +195,7 @@ impl BalanceLog {
             }
             let mut is_loaded = vec![false; balances.len()];
             let base = (0..self.base_chunks).map(|chunk| key_of(self.current ^ 1, chunk));
-            let current_chunks =
-                if Mutant::NewerBalancesIgnored.is_planted() { 0 } else { self.current_chunks };
-            for key in base.chain((0..current_chunks).map(|chunk| key_of(self.current, chunk))) {
+            for key in base.chain((0..self.current_chunks).map(|chunk| key_of(self.current, chunk))) {
                 let chunk = get(&key)?.ok_or(CORRUPT)?;
                 for Row { number, totals, net } in
                     store::read_all(&chunk, "balance", |reader| read_chunk(reader, date))?

@@ -9,7 +9,6 @@ use std::collections::btree_map::Entry;
 use tercet_proto::canonical::{AccountLimit, BusinessDate};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::{Role, Status};
-use tercet_storage::mutants::Mutant;
 
 use super::BalanceRow;
 
@@ -220,10 +219,7 @@ pub(super) fn beyond(
     let (debits, credits) = (signed(change.debits), signed(change.credits));
     // A hold may be posted in parts, so its debits and credits do not offset each other.
     let (fall, rise) = if is_hold { (debits, credits) } else { (debits - credits, credits - debits) };
-    let excess = |moved: i128, room: i128| {
-        let seen = if Mutant::LimitAfterApply.is_planted() { 0 } else { moved };
-        (moved > 0 && seen > room).then(|| moved - room)
-    };
+    let excess = |moved: i128, room: i128| (moved > 0 && moved > room).then(|| moved - room);
     let highest = totals.balance() + signed(held.credits);
     let under = terms.limit.floor.and_then(|floor| excess(fall, room_above_floor(totals, held, floor)));
     let short_by = under.or_else(|| excess(rise, i128::from(terms.limit.ceiling?) - highest))?;

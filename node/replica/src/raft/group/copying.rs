@@ -7,8 +7,6 @@
 
 use std::io;
 
-use tercet_storage::mutants::Mutant;
-
 use super::Group;
 use crate::raft::types::{Entry, LogId};
 
@@ -44,6 +42,6 @@ impl Group {
     pub(super) fn is_copied(&self) -> bool {
         let group = self.params.group;
         let last = self.params.log.state(group).last.map_or(0, |last| last.index);
-        last >= self.params.epochs.floor(group) || Mutant::FloorIgnored.is_planted()
+        last >= self.params.epochs.floor(group)
     }
 }

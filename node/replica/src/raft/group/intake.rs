@@ -13,7 +13,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
-use tercet_storage::mutants::Mutant;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -82,7 +81,7 @@ impl Group {
             && let Some(advised_for) = self.intake.on_advice(copy_below)
         {
             let has_floor = last.is_some() || self.params.epochs.floor(group) > 0;
-            if has_floor || Mutant::CopyBeforeFloor.is_planted() {
+            if has_floor {
                 self.intake.pause();
             } else if let (None, Some(first)) = (prev, entries.first()) {
                 // The log begins as any other. The rest is refused, so that the leader sends it again.

@@ -10,7 +10,6 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest};
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 
 use super::Group;
 use crate::placement::Watermarks;
@@ -165,7 +164,6 @@ impl Group {
     /// Whether this is the newest vote of this node, and durable. Raft reports a vote only once it is stored.
     fn has_voted(&self, vote: &Vote) -> bool {
         self.raft.server_metrics().borrow_watched().vote == *vote
-            || Mutant::HeartbeatVoteUnchecked.is_planted()
     }
 
     /// Waits until the entries of a request are applied, but returns before the leader would take this node for lost.

@@ -11,7 +11,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_storage::LogError;
 use tercet_storage::archive::Fault;
-use tercet_storage::mutants::Mutant;
 use tokio::time::Instant;
 
 use super::{Group, recovering};
@@ -71,14 +70,6 @@ impl Group {
         journal: Option<&str>,
         timeout: Duration,
     ) -> Result<Watermarks, NoReadPoint> {
-        if Mutant::ReadWithoutQuorum.is_planted() && self.is_leader() {
-            return Ok(self.visible());
-        }
-        if Mutant::OldAnswersConfirm.is_planted()
-            && journal.is_some_and(|name| self.class_of_journal(name) == Class::City)
-        {
-            return self.confirm_by_any_answers(timeout).await;
-        }
         self.ensure_undisputed().map_err(NoReadPoint::Refused)?;
         // The caller gives up after the same time, and would then report that there is no leader.
         let placed_by = Instant::now() + timeout - timeout / 10;
@@ -110,7 +101,6 @@ impl Group {
             self.wait_placed(Class::City, index, patience()).await.map_err(NoReadPoint::Refused)?;
         }
         let owed = match class {
-            _ if Mutant::GeoReadAsCity.is_planted() => 0,
             Class::City => index,
             Class::Geo => {
                 let inherited = self.gate.inherited().ok_or(NoReadPoint::NotLeader(None))?;
@@ -141,19 +131,6 @@ impl Group {
                 return;
             }
         }
-    }
-
-    /// The read of [`Mutant::OldAnswersConfirm`].
-    async fn confirm_by_any_answers(&self, timeout: Duration) -> Result<Watermarks, NoReadPoint> {
-        let began = Instant::now();
-        while self.is_leader() && began.elapsed() < timeout {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-            if self.gate.without_quorum().is_some_and(|age| age <= began.elapsed()) && self.gate.is_placing()
-            {
-                return Ok(self.visible());
-            }
-        }
-        Err(NoReadPoint::NotLeader(None))
     }
 
     /// The class that governs when a journal's entries become visible. `city` if there is no such journal.
@@ -187,19 +164,12 @@ impl Group {
     /// The highest index of each class that a local read may show.
     #[must_use]
     pub fn visible(&self) -> Watermarks {
-        if Mutant::UnplacedShown.is_planted() {
-            let applied = *self.state.applied().borrow();
-            return Watermarks { city: applied, geo: applied };
-        }
         self.gate.placed().shown.up_to(*self.state.applied().borrow())
     }
 
     /// The highest index that this node has applied and knows to be in every site. Unlike [`Group::visible`] of class `geo`, it
     /// covers neither degraded entries nor those that were acknowledged alone.
     pub(crate) fn safe_index(&self) -> u64 {
-        if Mutant::SafeTailAsCity.is_planted() {
-            return self.visible().city;
-        }
         self.gate.placed().known.geo.min(*self.state.applied().borrow())
     }
 

@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_storage::mutants::Mutant;
 use tokio::time::sleep;
 
 use super::Group;
@@ -28,7 +27,7 @@ impl Group {
             let last = self.last_index();
             sleep(IDLE).await;
             let placed = self.gate.placed().known.geo;
-            if placed == checked || self.last_index() != last || Mutant::WatermarkUnrecorded.is_planted() {
+            if placed == checked || self.last_index() != last {
                 continue;
             }
             let is_due = {

@@ -21,7 +21,6 @@ use openraft::errors::RPCError;
 use openraft::raft::{AppendError, AppendResult, ConflictHint};
 use openraft::{EntryPayload, LogIdOptionExt};
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::backlog::{Request, deferred_range, fill, prepend, skip_held, split_off};
@@ -438,8 +437,7 @@ fn append_result(
                 // openraft assumes that this cannot happen, and would keep counting entries that the follower has lost.
                 return Err(super::unreachable("its log has gone back behind what it had acknowledged"));
             }
-            let hint = response.hint.as_ref().filter(|_| !Mutant::FollowerLeftWaiting.is_planted());
-            let hint = hint.map(|hint| {
+            let hint = response.hint.as_ref().map(|hint| {
                 ConflictHint::new(hint.log_ids.iter().filter_map(|id| log_id_from_wire(Some(*id))).collect())
             });
             match log_id_from_wire(Some(*at)) {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tercet_storage::archive::Codec;
-use tercet_storage::mutants::Mutant;
 
 /// A group is cut when its oldest uncut record is this many segments old. With the current segment and the spare one, that leaves
 /// three more for what arrives while the unit is written.
@@ -30,7 +29,7 @@ pub fn log_bound_segments(groups: u32) -> u32 {
 
 /// Whether a leader cuts a group whose oldest uncut record has this age. A tight disk wants every segment back that is not written to.
 pub(super) fn is_cut_due(age: u32, groups: u32, is_tight: bool) -> bool {
-    age >= if is_tight { 1 } else { scaled(CUT_AGE, groups) } && !Mutant::QuietNeverCut.is_planted()
+    age >= if is_tight { 1 } else { scaled(CUT_AGE, groups) }
 }
 
 /// Whether records of this age are a history from before the archive, which is worked off without haste.

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use tercet_storage::archive::{Archive, ArchiveError, Cluster, Head, InFolder, UnitError};
 use tercet_storage::folder::{Folder, is_shortage};
 use tercet_storage::index::Index;
-use tercet_storage::mutants::Mutant;
 use tercet_storage::{LogError, LogRecord, SegmentLog};
 
 use super::manifest::{BadOffer, File, INCOMING, Kind, Manifest, READY, UNITS, dir_from, dir_of};
@@ -103,9 +102,6 @@ pub(super) fn write_ready(folder: &dyn Folder, manifest: &Manifest) -> io::Resul
 /// See [`CopyError`].
 pub async fn finish(log: &SegmentLog, index: &Index, own: u64) -> Result<(), CopyError> {
     let Some(archive) = log.archive().filter(|archive| is_ready(&**archive.folder())) else { return Ok(()) };
-    if Mutant::ReadyIgnored.is_planted() {
-        return Ok(());
-    }
     match complete(log, archive, index, own).await? {
         Ok(()) => tracing::info!("the copy in incoming/ is installed"),
         Err(why) => tracing::warn!(%why, "the copy in incoming/ is given up"),

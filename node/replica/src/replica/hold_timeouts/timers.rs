@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tercet_storage::mutants::Mutant;
 use tokio::time::Instant;
 
 use crate::ledger::Journal;
@@ -35,11 +34,7 @@ impl Timers {
         for (seq, seconds) in new.take(STARTED_AT_ONCE) {
             self.seen = seq;
             let Some(seconds) = seconds else { continue };
-            let due = if Mutant::OwnTimeoutEarly.is_planted() {
-                now
-            } else {
-                now + Duration::from_secs(seconds.into())
-            };
+            let due = now + Duration::from_secs(seconds.into());
             self.by_seq.insert(seq, due);
             self.by_time.extend((seq > suspended_through).then_some((due, seq)));
         }

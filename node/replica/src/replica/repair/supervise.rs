@@ -12,7 +12,7 @@ use crate::keys::lost_tables;
 use crate::raft::group::{Group, IndexFit};
 use crate::raft::runtime::run_blocking;
 use crate::replica::groups::{Quarantine, Standing};
-use crate::replica::{Replica, archive, copy, is_held_back};
+use crate::replica::{Replica, archive, copy};
 
 /// How long a leader with rot may take to hand over.
 const HAND_OVER: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ pub(in crate::replica) async fn supervise(replica: Arc<Replica>, group: u32) {
                 biased;
                 // The whole node no longer takes part.
                 () = replica.groups.until_replaced(&running) => continue,
-                _ = damaged.wait_for(|_| is_held_back(&log, group) || has_lost_tables()) => None,
+                _ = damaged.wait_for(|_| log.is_damaged(group) || has_lost_tables()) => None,
                 why = running.given_up() => {
                     if !log.is_damaged(group) && !has_lost_tables() {
                         replica.fail(format!("Raft gave group {group} up: {why}"));

@@ -12,7 +12,6 @@ use futures::future::join_all;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_storage::mutants::Mutant;
 use tercet_storage::{self as storage, LogPoint, LogRecord, SegmentLog};
 
 use super::WANTED_AT_ONCE;
@@ -296,7 +295,6 @@ fn fetched(held: storage::Held) -> v1::FetchedRecord {
             }),
         },
         storage::Held::Absent => only(Held::Absent),
-        storage::Held::Faulty if Mutant::DamagedIsAbsent.is_planted() => only(Held::Absent),
         storage::Held::Faulty => only(Held::Faulty),
         storage::Held::Purged => only(Held::Purged),
     }

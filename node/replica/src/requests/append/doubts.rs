@@ -13,7 +13,6 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::settlement::Stage;
-use tercet_storage::mutants::Mutant;
 
 use crate::blocking::wait_for;
 use crate::ledger::{Journal, PositionRow};
@@ -122,9 +121,6 @@ impl Check<'_> {
 
     fn findings(&self, ending: Ending) -> Result<Vec<Finding>, Refusal> {
         let mut found = Vec::from_iter(ending.recovery_finding(&self.replica.open_recovery()?));
-        if Mutant::RecoveryUndoubted.is_planted() {
-            found.clear();
-        }
         found.extend(ending.date_findings((self.replica.params.clock)() / 1_000_000));
         if let Ending::Seal(date) = ending {
             found.extend(self.unsettled_session(date)?.map(|session| unsettled(date, session)));

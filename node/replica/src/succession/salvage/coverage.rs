@@ -10,7 +10,6 @@ use std::ops::RangeInclusive;
 use tercet_ledger::old_ends::End as _;
 use tercet_proto::v1::{OldEnd, old_end};
 use tercet_storage::LogPoint;
-use tercet_storage::mutants::Mutant;
 
 use super::evidence::Holders;
 use super::old_log::describe;
@@ -83,7 +82,7 @@ impl History<'_> {
     }
 
     fn was_used_last(&self, end: &OldEnd) -> bool {
-        self.bound.get(&end.node_id) == Some(&end.incarnation) || Mutant::FormerDirectoryCounts.is_planted()
+        self.bound.get(&end.node_id) == Some(&end.incarnation)
     }
 
     /// How far the nodes can have held this log, if their own logs have these ends.
