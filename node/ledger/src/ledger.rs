@@ -7,105 +7,30 @@
 //! - A request is applied completely or not at all.
 //! - Entries are not stored here: a [`Mark`] tells which proposal holds them, and [`entries_of`] rebuilds them from its bytes.
 //!
-//! | file | purpose |
+//! | module | purpose |
 //! |---|---|
 //! | `command` | encodes proposals, validates requests |
-//! | `append` | applies an append |
+//! | `rules` | judges entries, and carries them out |
+//! | `journal` | a journal's state: accounts, balances and holds |
+//! | `days` | business dates, sessions and seals |
+//! | `cluster` | the state that belongs to no journal |
+//! | `storage` | how the state is stored: checkpoints, keys, marks and tables |
 //! | `hashing` | hashes the entries of a proposal together |
-//! | `booking` | what an entry does to its journal, judged, carried out and taken back |
-//! | `journal`, `catalog` | the state: journals, and what only group 0 keeps |
-//! | `accounts`, `balances`, `holds`, `reversals`, `days` | the parts of a journal |
-//! | `clearing` | applies `settlements`, `seals`, and amendments of the `options` |
-//! | `conditions`, `references`, `by_account` | conditions on an append, unique references, FINAL by account |
-//! | `convert`, `adoption` | give a journal of an earlier release every rule, and its entries their claims |
-//! | `production` | the rules of a production journal that need its state |
-//! | `claim_shortcuts` | skips the attempts of a payment that have ended unpaid |
-//! | `sessions`, `session_cache` | reads a session, its header, or a page of its positions |
-//! | `fates` | how holds have ended |
-//! | `day_builder`, `day_file`, `filter` | a frozen business date, computed from its entries and never by applying |
-//! | `keys`, `key_record`, `table` | the known idempotency keys |
-//! | `tables` | stored keys and marks |
-//! | `facts`, `editions`, `hold_rows` | what only grows is in tables, too; open holds have slots in the index |
-//! | `names`, `odd_names`, `lookalikes` | the names of an entry; the known ones that are not plain; a leader's check for names that look like others |
-//! | `policies` | the operators' settings for class `geo` |
-//! | `access` | the access table |
-//! | `operations` | the planned operation that is under way, and where leadership belongs |
-//! | `abandoned` | the histories that takeovers and restores have left behind, until they are salvaged |
-//! | `rebirth` | the command with which a restored log passes to a new cluster |
-//! | `regime` | whether appends wait for the remote site, and how much was acknowledged without it |
-//! | `marks` | find an entry by its sequence number |
-//! | `unplaced` | what balances were before entries that are not placed yet |
+//! | `names` | the keys, accounts and participants that an entry names |
 //! | `tally`, `digest` | compare what replicas have made of the log |
-//! | `checkpoint`, `hold_codec`, `store`, `kept` | the state as the index stores it |
-//! | `legacy` | converts an index that was written below level 3 |
-//! | `turn` | when a replica writes a checkpoint |
 
-mod abandoned;
-mod access;
-mod accounts;
-mod adoption;
-mod adoption_batch;
-mod append;
-mod balances;
-mod booking;
-mod by_account;
-mod catalog;
-mod checkpoint;
-mod claim_chain;
-mod claim_shortcuts;
-mod claims;
-mod clearing;
+mod cluster;
 mod command;
-mod conditions;
-mod convert;
-mod day_builder;
-mod day_file;
 mod days;
 mod digest;
-mod editions;
-mod facts;
-mod fates;
-mod filter;
 mod hashing;
-mod hold_codec;
-mod hold_rows;
-mod holds;
 mod journal;
-mod kept;
-mod key_record;
-mod keys;
-mod legacy;
-mod lookalikes;
-mod marks;
 mod names;
-mod odd_names;
-mod operations;
-mod options;
-mod outlook;
-mod policies;
-mod production;
-mod rebirth;
-mod references;
-mod regime;
-mod repeated;
-mod reversals;
-mod seals;
-mod session_cache;
-mod sessions;
-mod settlements;
-mod store;
-mod table;
-mod tables;
+mod rules;
+mod storage;
 mod tally;
 #[cfg(test)]
 mod tests;
-mod timed_holds;
-mod timeouts;
-mod turn;
-mod unplaced;
-mod wallets;
-mod wording;
-mod writers;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -117,53 +42,53 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::{may_follow, may_revise};
 use tercet_proto::v1::HashAlgorithm;
 
-pub use abandoned::{describe_history, history_id};
-pub use access::AccessText;
-pub use accounts::Account;
-pub use adoption_batch::{Adoptee, Adoption, AdoptionBatch};
-pub use append::EntryOutcome;
-pub use balances::{Available, AvailablePage};
-pub use balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
-pub use checkpoint::Checkpoint;
+pub use cluster::abandoned::{describe_history, history_id};
+pub use cluster::access::AccessText;
+pub use cluster::operations::{Operation, Operations, Preference};
+pub use cluster::policies::{Policies, Ruling};
+pub use cluster::rebirth::Rebirth;
+pub use cluster::regime::{Degraded, RegimeState, budget_spent, budget_too_small};
 pub use command::HeldReturn;
 pub use command::{
     AppendView, Command, CommandView, Commands, Entries, PROPOSAL_VERSION, PreparedCommand, ProposalBuilder,
     ProposalHeader, ProposalView,
 };
-pub use conditions::UnknownName;
-pub use day_builder::DayBuilder;
-pub use day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};
+pub use days::day_builder::DayBuilder;
+pub use days::day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};
+pub use days::outlook::Opening;
+pub use days::seals::Seal;
 pub use days::{Booking, PositionRow, Session, SessionRecord};
+pub use journal::accounts::Account;
+pub use journal::balances::{Available, AvailablePage};
+pub use journal::balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
+pub use journal::reversals::Undone;
+pub use journal::timeouts::TimeoutPeriod;
 pub use journal::{Head, JOURNALS_AT_ONCE, Journal};
-pub use legacy::{Conversion, ConversionError, Unconverted, needs_conversion};
-pub use lookalikes::{NamesInFlight, Screened};
-pub use marks::IndexedEntries;
-pub use marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
 pub use names::{Name, NameKind, names_of};
-pub use operations::{Operation, Operations, Preference};
-pub use outlook::Opening;
-pub use policies::{Policies, Ruling};
-pub use rebirth::Rebirth;
-pub use regime::{Degraded, RegimeState, budget_spent, budget_too_small};
-pub use repeated::doubt_refusal;
-pub use reversals::Undone;
-pub use seals::Seal;
-pub use store::{IndexFault, KeyIndex, LedgerError, Pair};
-pub use tables::{NewTable, TableSet, listed_table, listed_tables};
-pub use timed_holds::{DueHolds, HoldSurvey, TimedHolds};
-pub use timeouts::TimeoutPeriod;
-pub use turn::CheckpointTurn;
-pub use wording::RefusedEntry;
+pub use rules::adoption_batch::{Adoptee, Adoption, AdoptionBatch};
+pub use rules::append::EntryOutcome;
+pub use rules::conditions::UnknownName;
+pub use rules::lookalikes::{NamesInFlight, Screened};
+pub use rules::repeated::doubt_refusal;
+pub use rules::timed_holds::{DueHolds, HoldSurvey, TimedHolds};
+pub use rules::wording::RefusedEntry;
+pub use storage::checkpoint::Checkpoint;
+pub use storage::legacy::{Conversion, ConversionError, Unconverted, needs_conversion};
+pub use storage::marks::IndexedEntries;
+pub use storage::marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
+pub use storage::store::{IndexFault, KeyIndex, LedgerError, Pair};
+pub use storage::tables::{NewTable, TableSet, listed_table, listed_tables};
+pub use storage::turn::CheckpointTurn;
 
-use abandoned::Abandoned;
-use append::Declined;
-use booking::Effects;
-use catalog::Catalog;
-pub use catalog::{Cluster, OpenedEpoch, Registered, stored_rebirth};
+use cluster::abandoned::Abandoned;
+use cluster::catalog::Catalog;
+pub use cluster::catalog::{Cluster, OpenedEpoch, Registered, stored_rebirth};
 use hashing::Unchained;
-use keys::Keys;
-use marks::{MarkReader, WHOLE_COMMAND};
-use odd_names::OddNames;
+use rules::append::Declined;
+use rules::booking::Effects;
+use storage::keys::Keys;
+use storage::marks::{MarkReader, WHOLE_COMMAND};
+use storage::odd_names::OddNames;
 use tally::Tally;
 
 use crate::epoch::Epoch;
@@ -307,8 +232,8 @@ struct Batch<'p> {
     /// The entries of the appends that are not applied yet.
     entries: &'p [HashedEntry<'p>],
     /// Their keys.
-    keys: &'p [Option<keys::JournalKey>],
-    witnesses: &'p [append::Witness<'p>],
+    keys: &'p [Option<storage::keys::JournalKey>],
+    witnesses: &'p [rules::append::Witness<'p>],
     unchained: Vec<Unchained<'p>>,
 }
 
@@ -458,7 +383,7 @@ impl Ledger {
         &self,
         commands: &[CommandView<'p>],
         entries: &[HashedEntry<'p>],
-    ) -> Vec<Option<keys::JournalKey>> {
+    ) -> Vec<Option<storage::keys::JournalKey>> {
         let (mut keys, mut entries) = (Vec::with_capacity(entries.len()), entries.iter());
         for append in hashing::appends(commands) {
             let journal = self.journal(append.journal());
@@ -498,15 +423,15 @@ impl Ledger {
         let others = self.accounts - journal.account_count();
         journal.limit_accounts(others);
         let (balances_before, last_seal) = (journal.balances.len(), journal.last_sealed());
-        let request = append::Request { view: append, entries, keys, witnesses };
-        let applied = append::append(journal, &mut self.keys, request, (log_index, now_us), admit)?;
+        let request = rules::append::Request { view: append, entries, keys, witnesses };
+        let applied = rules::append::append(journal, &mut self.keys, request, (log_index, now_us), admit)?;
         self.accounts = others + journal.account_count();
         self.seals_applied += u64::from(journal.last_sealed() != last_seal);
         self.class_raised_at = self.class_raised_at.max(journal.classes().geo_after.unwrap_or(0));
         let declined = match applied {
             Ok(appended) => {
                 if journal.adoption().is_some() {
-                    adoption::adopt_appended(journal, &mut self.keys, request, &appended.entries)?;
+                    rules::adoption::adopt_appended(journal, &mut self.keys, request, &appended.entries)?;
                 }
                 self.odd_names.note_append(journal, entries, &appended.entries, balances_before);
                 touched.skipped.extend(appended.skipped.into_iter().map(|entry| (number, entry)));

@@ -52,16 +52,16 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Agreed;
 use tercet_proto::v1::DurabilityClass;
 
-use super::adoption_batch::AdoptionBatch;
-use super::catalog::Registered;
-use super::operations::{Preference, put_preference};
-use super::policies::put_policy;
-use super::rebirth::Rebirth;
-use super::regime::{put_budget, put_text};
+use super::cluster::catalog::Registered;
+use super::cluster::operations::{Preference, put_preference};
+use super::cluster::policies::put_policy;
+use super::cluster::rebirth::Rebirth;
+use super::cluster::regime::{put_budget, put_text};
+use super::rules::adoption_batch::AdoptionBatch;
 use crate::epoch::Record;
 use crate::placement::{Budget, Class, Policy};
 
-pub(super) use clauses::Clause;
+pub(crate) use clauses::Clause;
 pub use clauses::HeldReturn;
 pub use view::{AppendView, CommandView, Commands, Entries, ProposalView};
 
@@ -244,7 +244,7 @@ pub struct PreparedCommand {
     entry_count: usize,
     asked: DurabilityClass,
     /// Whether it has a name that is not plain.
-    pub(super) has_odd_names: bool,
+    pub(crate) has_odd_names: bool,
     /// The class that it must be placed as, once its journal is known.
     class: OnceLock<Class>,
 }

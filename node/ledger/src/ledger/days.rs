@@ -12,6 +12,20 @@
 //! Invariants: one session is open for payments, and at most one late session for adjustments and reversals of the date before; sessions are
 //! numbered without gaps; a closed session never changes; no clock decides anything here; in each session and currency the positions of all
 //! participants sum to zero, with those of nobody.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `sessions`, `session_cache` | read a session, its header, or a page of its positions |
+//! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
+//! | `seals` | the seals of business dates |
+//! | `outlook` | what alarms and statements ask about caps, sessions and dates |
+
+pub(super) mod day_builder;
+pub(super) mod day_file;
+pub(super) mod outlook;
+pub(super) mod seals;
+pub(super) mod session_cache;
+pub(super) mod sessions;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,9 +35,9 @@ use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::balances::{Line, Totals};
-use super::kept::{Kept, Stored};
-use super::store::{self, LedgerError};
+use super::journal::balances::{Line, Totals};
+use super::storage::kept::{Kept, Stored};
+use super::storage::store::{self, LedgerError};
 
 /// The session of all entries in a journal without sessions.
 const ONLY_SESSION: u32 = 1;
@@ -35,7 +49,7 @@ pub struct Booking {
     pub session: u32,
     /// The session's business date. None: the journal has no sessions, so the entry's own date counts.
     pub date: Option<BusinessDate>,
-    pub(super) is_late: bool,
+    pub(crate) is_late: bool,
 }
 
 impl Booking {
@@ -66,7 +80,7 @@ impl Session {
     }
 
     /// Reads the beginning of a stored [`SessionRecord`].
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
         let number = reader.u32("")?;
         let date = BusinessDate::from_number(reader.u32("")?)?;
         let round = reader.u32("")?;
@@ -129,9 +143,9 @@ impl Running {
 }
 
 /// Names for the numbers in positions.
-pub(super) struct Names {
-    pub(super) participants: Vec<Arc<str>>,
-    pub(super) currencies: Vec<[u8; 3]>,
+pub(crate) struct Names {
+    pub(crate) participants: Vec<Arc<str>>,
+    pub(crate) currencies: Vec<[u8; 3]>,
 }
 
 struct Sessions {
@@ -144,17 +158,17 @@ struct Sessions {
 }
 
 /// See the module's description.
-pub(super) struct Days {
+pub(crate) struct Days {
     date: BusinessDate,
     /// The date before the last cut-off, and the log index of that.
     before: Option<(u64, BusinessDate)>,
     sessions: Option<Sessions>,
-    pub(super) closed: Kept<SessionRecord>,
+    pub(crate) closed: Kept<SessionRecord>,
 }
 
 /// What a CUTOFF or SESSION entry does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DayChange {
+pub(crate) enum DayChange {
     Cut { next: BusinessDate },
     CloseOpen,
     CloseLate,
@@ -162,10 +176,10 @@ pub(super) enum DayChange {
 
 /// Numbers of entries in the open session and the late one: all, and those that were refused.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Counts([[u64; 2]; 2]);
+pub(crate) struct Counts([[u64; 2]; 2]);
 
 impl Counts {
-    pub(super) fn count(&mut self, booking: &Booking, is_refused: bool) {
+    pub(crate) fn count(&mut self, booking: &Booking, is_refused: bool) {
         let counts = &mut self.0[usize::from(booking.is_late)];
         counts[0] += 1;
         counts[1] += u64::from(is_refused);
@@ -174,7 +188,7 @@ impl Counts {
 
 impl Days {
     /// `rolls_late`: only of journals with sessions, whether late payments are booked in the next date. `currencies`: how many there are.
-    pub(super) fn new(date: BusinessDate, rolls_late: Option<bool>, currencies: usize) -> Self {
+    pub(crate) fn new(date: BusinessDate, rolls_late: Option<bool>, currencies: usize) -> Self {
         let sessions = rolls_late.map(|rolls_late| {
             let open = Running::new(ONLY_SESSION, date, 1);
             Sessions { rolls_late, currencies, open, late: None, newest: ONLY_SESSION }
@@ -183,33 +197,33 @@ impl Days {
     }
 
     /// The business date of new payments.
-    pub(super) const fn date(&self) -> BusinessDate {
+    pub(crate) const fn date(&self) -> BusinessDate {
         self.date
     }
 
     /// The business date, and the one before it.
-    pub(super) fn dates(&self) -> [BusinessDate; 2] {
+    pub(crate) fn dates(&self) -> [BusinessDate; 2] {
         [self.date, self.before.map_or(self.date, |(_, date)| date)]
     }
 
     /// The last cut-off: its log index, and the date that it ended.
-    pub(super) const fn last_cut(&self) -> Option<(u64, BusinessDate)> {
+    pub(crate) const fn last_cut(&self) -> Option<(u64, BusinessDate)> {
         self.before
     }
 
     /// The business date as of a log index that is not far behind: not more than one cut-off has come after it.
-    pub(super) fn date_at(&self, log_index: u64) -> BusinessDate {
+    pub(crate) fn date_at(&self, log_index: u64) -> BusinessDate {
         self.before.filter(|(cut, _)| *cut > log_index).map_or(self.date, |(_, date)| date)
     }
 
     /// The numbers of the open session and of the late one. None: the journal has no sessions.
-    pub(super) fn open_numbers(&self) -> Option<(u32, Option<u32>)> {
+    pub(crate) fn open_numbers(&self) -> Option<(u32, Option<u32>)> {
         let sessions = self.sessions.as_ref()?;
         Some((sessions.open.session.number, sessions.late.as_ref().map(|late| late.session.number)))
     }
 
     /// Where a new entry lies, and what it does to the sessions.
-    pub(super) fn judge(&self, entry: &EntryView<'_>) -> Result<(Booking, Option<DayChange>), Refused> {
+    pub(crate) fn judge(&self, entry: &EntryView<'_>) -> Result<(Booking, Option<DayChange>), Refused> {
         use tercet_proto::canonical::BodyView;
         let body =
             matches!(entry.kind(), Kind::Cutoff | Kind::Session).then(|| entry.extras().body).flatten();
@@ -228,7 +242,7 @@ impl Days {
     }
 
     /// Where new payments of the business date lie.
-    pub(super) fn open_booking(&self) -> Booking {
+    pub(crate) fn open_booking(&self) -> Booking {
         self.sessions.as_ref().map_or(Booking::PLAIN, |sessions| sessions.open.booking(false))
     }
 
@@ -256,13 +270,13 @@ impl Days {
     }
 
     /// The business date whose late session is open.
-    pub(super) fn late_date(&self) -> Option<BusinessDate> {
+    pub(crate) fn late_date(&self) -> Option<BusinessDate> {
         Some(self.sessions.as_ref()?.late.as_ref()?.session.date)
     }
 
     /// Where a reversal lies that asks for `booking`. `undone` is the date of its target: a date that had the reversal alone would show
     /// positions that nobody ever had.
-    pub(super) fn not_before(
+    pub(crate) fn not_before(
         &self,
         undone: Option<BusinessDate>,
         booking: Booking,
@@ -277,7 +291,7 @@ impl Days {
     }
 
     /// Adds a posting to a participant's position, or takes it back.
-    pub(super) fn post(&mut self, booking: &Booking, participant: u32, line: &Line, is_taken_back: bool) {
+    pub(crate) fn post(&mut self, booking: &Booking, participant: u32, line: &Line, is_taken_back: bool) {
         let Some(sessions) = &mut self.sessions else { return };
         let running = if booking.is_late { sessions.late.as_mut() } else { Some(&mut sessions.open) };
         let Some(running) = running else { return };
@@ -292,7 +306,7 @@ impl Days {
     }
 
     /// Makes room in the positions for this many currencies, which are no fewer than before.
-    pub(super) fn widen(&mut self, currencies: usize) {
+    pub(crate) fn widen(&mut self, currencies: usize) {
         let Some(sessions) = &mut self.sessions else { return };
         let before = std::mem::replace(&mut sessions.currencies, currencies);
         for running in std::iter::once(&mut sessions.open).chain(&mut sessions.late) {
@@ -303,19 +317,19 @@ impl Days {
     }
 
     /// The number of the open session if it has no postings, otherwise that of the next one. None: the journal has no sessions.
-    pub(super) fn first_without_postings(&self) -> Option<u32> {
+    pub(crate) fn first_without_postings(&self) -> Option<u32> {
         let Sessions { open, newest, .. } = self.sessions.as_ref()?;
         let is_empty = open.positions.iter().all(|totals| *totals == Totals::default());
         Some(if is_empty { open.session.number } else { newest + 1 })
     }
 
     /// Whether postings have to be added to positions.
-    pub(super) const fn has_sessions(&self) -> bool {
+    pub(crate) const fn has_sessions(&self) -> bool {
         self.sessions.is_some()
     }
 
     /// Counts the entries of a request.
-    pub(super) fn count(&mut self, Counts([open, late]): Counts) {
+    pub(crate) fn count(&mut self, Counts([open, late]): Counts) {
         let Some(sessions) = &mut self.sessions else { return };
         for (running, counts) in [(Some(&mut sessions.open), open), (sessions.late.as_mut(), late)] {
             if let Some(running) = running {
@@ -326,7 +340,7 @@ impl Days {
     }
 
     /// Carries out what [`Days::judge`] has allowed.
-    pub(super) fn change(&mut self, change: DayChange, log_index: u64, names: &Names) {
+    pub(crate) fn change(&mut self, change: DayChange, log_index: u64, names: &Names) {
         if let DayChange::Cut { next } = change {
             self.before = Some((log_index, self.date));
             self.date = next;
@@ -356,29 +370,29 @@ impl Days {
     }
 
     /// The open session, or the late one, if it has this number. 0: the open one.
-    pub(super) fn open_record(&self, number: u32, names: &Names) -> Option<SessionRecord> {
+    pub(crate) fn open_record(&self, number: u32, names: &Names) -> Option<SessionRecord> {
         let sessions = self.sessions.as_ref()?;
         Some(sessions.running(number)?.record(sessions.currencies, names))
     }
 
     /// The same with its totals by participant's number, then currency's position. Those at the end may be missing if they are zero.
-    pub(super) fn open_totals(&self, number: u32) -> Option<(Session, &[Totals])> {
+    pub(crate) fn open_totals(&self, number: u32) -> Option<(Session, &[Totals])> {
         self.sessions.as_ref()?.running(number).map(|running| (running.session, &*running.positions))
     }
 
     /// A session without its positions, if it is open, or no checkpoint has stored it yet.
-    pub(super) fn header(&self, number: u32) -> Option<Session> {
+    pub(crate) fn header(&self, number: u32) -> Option<Session> {
         let open = self.sessions.as_ref()?.running(number).map(|running| running.session);
         open.or_else(|| self.closed.peek(number.into()).map(|record| record.session))
     }
 
     /// The number of the newest session. 0: the journal has none.
-    pub(super) fn newest_number(&self) -> u32 {
+    pub(crate) fn newest_number(&self) -> u32 {
         self.sessions.as_ref().map_or(0, |sessions| sessions.newest)
     }
 
     /// Puts the open sessions back as a checkpoint has them.
-    pub(super) fn load(
+    pub(crate) fn load(
         &mut self,
         (open, late): (SessionRecord, Option<SessionRecord>),
         newest: u32,
@@ -405,7 +419,7 @@ impl Days {
     }
 
     /// Sets the date and the last cut-off that a checkpoint has.
-    pub(super) fn set_date(&mut self, date: BusinessDate, last_cut: Option<(u64, BusinessDate)>) {
+    pub(crate) fn set_date(&mut self, date: BusinessDate, last_cut: Option<(u64, BusinessDate)>) {
         (self.date, self.before) = (date, last_cut);
     }
 }

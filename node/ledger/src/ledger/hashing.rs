@@ -7,25 +7,25 @@
 use tercet_proto::canonical::{CanonicalError, Hash, HashedEntry, chain, sha256_all, store_part};
 
 use super::Outcome;
-use super::append::{EntryOutcome, Witness};
 use super::command::{AppendView, CommandView};
 use super::journal::Journal;
+use super::rules::append::{EntryOutcome, Witness};
 
 /// So many entries are hashed together. The lists for that stay in the processor's cache, and the allocator need not ask the kernel for them.
 const TOGETHER: usize = 256;
 
 /// An append that was carried out, and whose new entries are not in their journal's chain yet.
-pub(super) struct Unchained<'e> {
+pub(crate) struct Unchained<'e> {
     /// Its number in the proposal.
-    pub(super) command: usize,
+    pub(crate) command: usize,
     /// Its journal's number in the group.
-    pub(super) journal: usize,
-    pub(super) author: &'e str,
-    pub(super) entries: &'e [HashedEntry<'e>],
+    pub(crate) journal: usize,
+    pub(crate) author: &'e str,
+    pub(crate) entries: &'e [HashedEntry<'e>],
 }
 
 /// The appends among some commands.
-pub(super) fn appends<'c, 'p>(commands: &'c [CommandView<'p>]) -> impl Iterator<Item = &'c AppendView<'p>> {
+pub(crate) fn appends<'c, 'p>(commands: &'c [CommandView<'p>]) -> impl Iterator<Item = &'c AppendView<'p>> {
     commands.iter().filter_map(|command| match command {
         CommandView::Append(append) => Some(append),
         CommandView::Other(_) => None,
@@ -33,7 +33,7 @@ pub(super) fn appends<'c, 'p>(commands: &'c [CommandView<'p>]) -> impl Iterator<
 }
 
 /// The entries of all appends of a proposal, in their order, with their content hashes. Needs no state.
-pub(super) fn read_entries<'p>(commands: &[CommandView<'p>]) -> Result<Vec<HashedEntry<'p>>, CanonicalError> {
+pub(crate) fn read_entries<'p>(commands: &[CommandView<'p>]) -> Result<Vec<HashedEntry<'p>>, CanonicalError> {
     // A stated count is trusted only as far as the append has bytes for it.
     let expected: usize = appends(commands).map(AppendView::entries_max).sum();
     let mut views = Vec::with_capacity(expected.min(TOGETHER));
@@ -52,14 +52,14 @@ pub(super) fn read_entries<'p>(commands: &[CommandView<'p>]) -> Result<Vec<Hashe
 }
 
 /// The same for their witnesses.
-pub(super) fn read_witnesses<'p>(commands: &[CommandView<'p>]) -> Vec<Witness<'p>> {
+pub(crate) fn read_witnesses<'p>(commands: &[CommandView<'p>]) -> Vec<Witness<'p>> {
     let all = Vec::from_iter(appends(commands).flat_map(AppendView::witnesses));
     let hashes = sha256_all(all.iter().map(|(_, content)| *content));
     all.into_iter().zip(hashes).map(|((entry, content), hash)| Witness { entry, content, hash }).collect()
 }
 
 /// Adds the new entries to the chains of their journals, and writes their hashes into `outcomes`, which are those of all commands.
-pub(super) fn extend_chains(appends: &[Unchained<'_>], outcomes: &mut [Outcome], journals: &mut [Journal]) {
+pub(crate) fn extend_chains(appends: &[Unchained<'_>], outcomes: &mut [Outcome], journals: &mut [Journal]) {
     let mut hashes = entry_hashes(appends, outcomes).into_iter();
     for append in appends {
         let head = &mut journals[append.journal].head;

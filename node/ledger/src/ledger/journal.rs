@@ -2,6 +2,23 @@
 //!
 //! Invariants: `head.seq` is the number of the journal's entries; `head.chain_hash` commits to the creation record and all entries,
 //! in order.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `accounts`, `balances` | declared accounts; sums, limits and caps |
+//! | `holds`, `fates`, `timeouts` | open holds, how others have ended, and the time-outs that are set |
+//! | `reversals` | how much of an entry is reversed or returned |
+//! | `options` | amendments, and the last seal |
+//! | `unplaced` | what balances were before entries that are not placed yet |
+
+pub(super) mod accounts;
+pub(super) mod balances;
+pub(super) mod fates;
+pub(super) mod holds;
+pub(super) mod options;
+pub(super) mod reversals;
+pub(super) mod timeouts;
+pub(super) mod unplaced;
 
 use std::sync::Arc;
 
@@ -13,25 +30,25 @@ use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNT_BYTES, MAX_ACCOUNTS};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
-use super::accounts::{Account, Accounts};
-use super::balances::{
+use self::accounts::{Account, Accounts};
+use self::balances::{
     Available, AvailablePage, BalanceLog, BalancePage, BalanceRow, BalanceSnapshot, Balances, Line,
     SinceCutoff, SnapshotPage,
 };
-use super::claim_shortcuts::ClaimShortcuts;
+use self::fates::Fate;
+use self::holds::Holds;
+use self::options::{Options, Since};
+use self::reversals::Undone;
+use super::days::seals::Seal;
 use super::days::{Days, Names};
-use super::facts::Fact;
-use super::fates::Fate;
-use super::hold_rows::HoldRows;
-use super::holds::Holds;
-use super::kept::{Kept, Stored};
-use super::keys::Keys;
-use super::marks::{MarkReader, Marks};
-use super::options::{Options, Since};
-use super::reversals::Undone;
-use super::seals::Seal;
-use super::settlements::Stages;
-use super::store::{self, LedgerError, TAG_REVERSAL, VALUE_VERSION};
+use super::rules::claim_shortcuts::ClaimShortcuts;
+use super::rules::settlements::Stages;
+use super::storage::facts::Fact;
+use super::storage::hold_rows::HoldRows;
+use super::storage::kept::{Kept, Stored};
+use super::storage::keys::Keys;
+use super::storage::marks::{MarkReader, Marks};
+use super::storage::store::{self, LedgerError, TAG_REVERSAL, VALUE_VERSION};
 use crate::placement::{Class, JournalClass};
 use crate::records::ReservedAccounts;
 
@@ -49,44 +66,44 @@ pub struct Head {
 
 /// A journal of this group.
 pub struct Journal {
-    pub(super) id: u32,
-    pub(super) name: Arc<str>,
-    pub(super) creation: CreationRecord,
-    pub(super) record: Bytes,
-    pub(super) options: Options,
-    pub(super) created_index: u64,
+    pub(crate) id: u32,
+    pub(crate) name: Arc<str>,
+    pub(crate) creation: CreationRecord,
+    pub(crate) record: Bytes,
+    pub(crate) options: Options,
+    pub(crate) created_index: u64,
     /// The log index of its newest entry, or of its creation.
-    pub(super) changed_index: u64,
-    pub(super) head: Head,
-    pub(super) days: Days,
-    pub(super) accounts: Accounts,
-    pub(super) balances: Balances,
-    pub(super) holds: Holds,
-    pub(super) hold_rows: HoldRows,
-    pub(super) balance_log: BalanceLog,
+    pub(crate) changed_index: u64,
+    pub(crate) head: Head,
+    pub(crate) days: Days,
+    pub(crate) accounts: Accounts,
+    pub(crate) balances: Balances,
+    pub(crate) holds: Holds,
+    pub(crate) hold_rows: HoldRows,
+    pub(crate) balance_log: BalanceLog,
     /// None: it has no sessions, it has had no cut-off, or its checkpoint did not have the sums.
-    pub(super) since_cutoff: Option<SinceCutoff>,
+    pub(crate) since_cutoff: Option<SinceCutoff>,
     /// The newest session as of the last checkpoint. No later one has a row in the index.
-    pub(super) stored_session: u32,
+    pub(crate) stored_session: u32,
     /// What has been undone of entries, by their sequence numbers.
-    pub(super) reversals: Kept<Undone>,
+    pub(crate) reversals: Kept<Undone>,
     /// How far sessions are settled, by their numbers.
-    pub(super) settlements: Kept<Stages>,
+    pub(crate) settlements: Kept<Stages>,
     /// The seals, by the numbers of their dates.
-    pub(super) seals: Kept<Seal>,
+    pub(crate) seals: Kept<Seal>,
     /// How holds have ended, by their sequence numbers. Applying never reads them.
-    pub(super) fates: Kept<Fate>,
+    pub(crate) fates: Kept<Fate>,
     /// The generations of claims whose holds have ended unpaid, for good.
-    pub(super) ended_claims: ClaimShortcuts,
-    pub(super) marks: Marks,
+    pub(crate) ended_claims: ClaimShortcuts,
+    pub(crate) marks: Marks,
     /// As many accounts as it may have while the present append is applied: the others of the group share the limit.
-    pub(super) accounts_max: usize,
+    pub(crate) accounts_max: usize,
     /// Whether it has changed since the last checkpoint began.
-    pub(super) dirty: bool,
+    pub(crate) dirty: bool,
 }
 
 impl Journal {
-    pub(super) fn create(id: u32, creation: CreationRecord, created_index: u64) -> Self {
+    pub(crate) fn create(id: u32, creation: CreationRecord, created_index: u64) -> Self {
         let record = creation.to_bytes();
         let settings = &creation.settings;
         let rolls_late = settings.rules.has_sessions.then_some(settings.rules.rolls_late);
@@ -320,7 +337,7 @@ impl Journal {
     }
 
     /// Determines how many accounts it may have while the other journals of its group have `others`.
-    pub(super) fn limit_accounts(&mut self, others: usize) {
+    pub(crate) fn limit_accounts(&mut self, others: usize) {
         let shared = (MAX_ACCOUNTS / 5 * 4).saturating_sub(others);
         let kept = MAX_ACCOUNTS.saturating_sub(others).min(FEW_ACCOUNTS);
         // Never fewer than it has: what uses known accounts is booked.
@@ -328,7 +345,7 @@ impl Journal {
     }
 
     /// How many accounts it has, as [`MAX_ACCOUNTS`](tercet_proto::limits::MAX_ACCOUNTS) counts them.
-    pub(super) fn account_count(&self) -> usize {
+    pub(crate) fn account_count(&self) -> usize {
         self.balances.len() + self.accounts.len()
     }
 
@@ -376,12 +393,12 @@ impl Journal {
     }
 
     /// What has been undone of an entry.
-    pub(super) fn undone(&self, seq: u64, keys: &Keys) -> Result<Option<Undone>, LedgerError> {
+    pub(crate) fn undone(&self, seq: u64, keys: &Keys) -> Result<Option<Undone>, LedgerError> {
         self.kept(&self.reversals, (TAG_REVERSAL, seq), keys)
     }
 
     /// The value of a number in one of its parts, which is stored under `tag`.
-    pub(super) fn kept<V: Stored>(
+    pub(crate) fn kept<V: Stored>(
         &self,
         part: &Kept<V>,
         (tag, number): (u8, u64),
@@ -391,23 +408,23 @@ impl Journal {
     }
 
     /// Reads where its entries are.
-    pub(super) fn mark_reader<'a>(&'a self, keys: &'a Keys) -> MarkReader<'a> {
+    pub(crate) fn mark_reader<'a>(&'a self, keys: &'a Keys) -> MarkReader<'a> {
         MarkReader { marks: &self.marks, keys, journal: self.id, head_seq: self.head.seq }
     }
 
     /// A key of this journal in the index.
-    pub(super) fn key(&self, tag: u8, rest: &[u8]) -> Vec<u8> {
+    pub(crate) fn key(&self, tag: u8, rest: &[u8]) -> Vec<u8> {
         store::journal_key(self.creation.group, tag, self.id, rest)
     }
 
     /// Tells the balances which sessions have session caps, and which one is open.
-    pub(super) fn renew_caps(&mut self) {
+    pub(crate) fn renew_caps(&mut self) {
         let open = self.days.open_booking().session;
         self.balances.set_caps(self.options.caps_from_at(u64::MAX), open);
     }
 
     /// The names behind the numbers in positions.
-    pub(super) fn names(&self) -> Names {
+    pub(crate) fn names(&self) -> Names {
         let participants = self.accounts.participants().to_vec();
         let currencies = self.currencies().iter().map(|currency| currency.code).collect();
         Names { participants, currencies }
@@ -454,7 +471,7 @@ impl Journal {
         journal
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut value = Vec::with_capacity(64 + self.record.len());
         value.push(VALUE_VERSION);
         value.extend_from_slice(&self.created_index.to_le_bytes());
@@ -475,7 +492,7 @@ impl Journal {
 
     /// Reads a journal's own record. Also returns the numbers of its open session, its late session (0: none) and its newest one: sessions have
     /// records of their own.
-    pub(super) fn decode(id: u32, value: &[u8]) -> Result<(Self, [u32; 3]), LedgerError> {
+    pub(crate) fn decode(id: u32, value: &[u8]) -> Result<(Self, [u32; 3]), LedgerError> {
         store::read_versioned(value, "journal", |reader| {
             let (created_index, changed_index) = (reader.u64("journal")?, reader.u64("journal")?);
             let head = Head { seq: reader.u64("journal")?, chain_hash: reader.array("journal")? };

@@ -82,7 +82,7 @@ pub fn names_of(entry: &v1::Entry) -> impl Iterator<Item = (Name, &str)> {
 }
 
 /// [`names_of`] an encoded entry.
-pub(super) fn names_in<'e>(entry: &EntryView<'e>) -> impl Iterator<Item = (Name, &'e str)> + use<'e> {
+pub(crate) fn names_in<'e>(entry: &EntryView<'e>) -> impl Iterator<Item = (Name, &'e str)> + use<'e> {
     let extras = entry.extras();
     let rule = match extras.body {
         Some(BodyView::Account(rule)) => Some((rule.account, rule.participant)),
@@ -96,6 +96,6 @@ pub(super) fn names_in<'e>(entry: &EntryView<'e>) -> impl Iterator<Item = (Name,
     )
 }
 
-pub(super) fn has_odd_names(entry: &v1::Entry) -> bool {
+pub(crate) fn has_odd_names(entry: &v1::Entry) -> bool {
     names_of(entry).any(|(_, name)| !is_plain(name))
 }

@@ -19,7 +19,7 @@ const KEPT: usize = 4_096;
 
 /// The running digest; see the module's description.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(crate) struct Tally {
     now: u64,
     /// The tallies after the newest entries, newest last.
     recent: VecDeque<u64>,
@@ -29,23 +29,23 @@ pub(super) struct Tally {
 
 impl Tally {
     /// Restores the tally from a checkpoint that ends with the entry `last`.
-    pub(super) fn restored(now: u64, last: u64) -> Self {
+    pub(crate) fn restored(now: u64, last: u64) -> Self {
         Self { now, recent: VecDeque::from([now]), last }
     }
 
     /// The tally after the newest entry.
-    pub(super) const fn now(&self) -> u64 {
+    pub(crate) const fn now(&self) -> u64 {
         self.now
     }
 
     /// The tally after the entry at `index`. None if that entry is not applied yet, or too old.
-    pub(super) fn at(&self, index: u64) -> Option<u64> {
+    pub(crate) fn at(&self, index: u64) -> Option<u64> {
         let back = usize::try_from(self.last.checked_sub(index)?).ok()?;
         self.recent.get(self.recent.len().checked_sub(back + 1)?).copied()
     }
 
     /// Mixes in the entry at `index`, which has been applied.
-    pub(super) fn applied(&mut self, term: u64, index: u64) {
+    pub(crate) fn applied(&mut self, term: u64, index: u64) {
         self.mix(term);
         self.mix(index);
         // The log may have a gap after a snapshot.
@@ -60,7 +60,7 @@ impl Tally {
     }
 
     /// Mixes in a journal's new head, and the checksum of its changed balances.
-    pub(super) fn head(&mut self, journal: u32, seq: u64, chain_hash: &Hash, balances: u128) {
+    pub(crate) fn head(&mut self, journal: u32, seq: u64, chain_hash: &Hash, balances: u128) {
         self.mix(u64::from(journal));
         self.mix(seq);
         self.bytes(chain_hash);
@@ -69,7 +69,7 @@ impl Tally {
 
     /// Mixes in the outcome of a command other than an append. Texts are excluded, because another version may word them
     /// differently.
-    pub(super) fn outcome(&mut self, outcome: &Outcome) {
+    pub(crate) fn outcome(&mut self, outcome: &Outcome) {
         match outcome {
             // The effect of an append is in its journal's head.
             Outcome::Appended { .. } | Outcome::Unwitnessed => {}

@@ -1,4 +1,4 @@
-//! Shows and changes what class `geo` does without the remote site (`ledger/policies.rs` has the rule).
+//! Shows and changes what class `geo` does without the remote site (`ledger/cluster/policies.rs` has the rule).
 //!
 //! Invariant: only policies that a topology file could contain are proposed. One that is set for an absent site is marked, and only
 //! `required` removes the mark.

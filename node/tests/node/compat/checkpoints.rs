@@ -22,7 +22,7 @@ use tercet_storage::{LogOptions, LogRecord, SegmentLog};
 
 use super::cluster::{Cluster, fixtures};
 
-/// The tags of a group's index keys (`ledger/store.rs`).
+/// The tags of a group's index keys (`ledger/storage/store.rs`).
 const TAGS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
 /// The rows whose bytes depend on the level or on when checkpoints were taken: balances, open holds, unplaced balances, odd keys, and the list of
 /// tables. The digest compares their content.

@@ -18,9 +18,9 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry};
 
-use super::super::names::has_odd_names;
 use super::clauses::{Clause, HeldReturn};
 use super::{FRAME_BYTES, HAS_CLAUSES, KIND_APPEND, NET_LIMITS, PreparedCommand, clauses, frame, put_name};
+use crate::ledger::names::has_odd_names;
 
 /// The end of an append without witnesses.
 const NO_WITNESSES: [u8; 2] = [0; 2];

@@ -13,8 +13,8 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::settlement::Stage;
 use tercet_proto::v1::{AppendRequest, Condition, Entry};
 
-use super::super::key_record::CONTENT_BYTES;
-use super::super::store::put_short;
+use crate::ledger::storage::key_record::CONTENT_BYTES;
+use crate::ledger::storage::store::put_short;
 
 use crate::payment::{self, Name};
 
@@ -60,7 +60,7 @@ impl HeldReturn {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::ledger) enum Clause<'a> {
+pub(crate) enum Clause<'a> {
     KeyUnused(&'a str),
     Unchanged {
         account: &'a str,
@@ -114,7 +114,7 @@ impl<'a> Clause<'a> {
                 | Self::NotRepeated
         )
     }
-    pub(in crate::ledger) fn of(condition: &'a Condition) -> Result<Self, &'static str> {
+    pub(crate) fn of(condition: &'a Condition) -> Result<Self, &'static str> {
         let name = |text: &'a str, most: usize| {
             Some(text)
                 .filter(|text| (1..=most).contains(&text.len()))

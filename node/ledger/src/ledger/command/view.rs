@@ -11,12 +11,6 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
-use super::super::adoption_batch::AdoptionBatch;
-use super::super::catalog::Registered;
-use super::super::operations::read_preference;
-use super::super::policies::read_policy;
-use super::super::rebirth::Rebirth;
-use super::super::regime::{read_budget, read_text};
 use super::{
     Clause, Command, HAS_CLAUSES, KIND_ADOPT_ENTRIES, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE,
     KIND_CREATE_JOURNAL, KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER,
@@ -26,6 +20,12 @@ use super::{
     PreparedCommand, ProposalHeader,
 };
 use crate::epoch::Record;
+use crate::ledger::cluster::catalog::Registered;
+use crate::ledger::cluster::operations::read_preference;
+use crate::ledger::cluster::policies::read_policy;
+use crate::ledger::cluster::rebirth::Rebirth;
+use crate::ledger::cluster::regime::{read_budget, read_text};
+use crate::ledger::rules::adoption_batch::AdoptionBatch;
 use crate::placement::Cost;
 
 /// A proposal, read in place.
@@ -85,7 +85,7 @@ impl<'a> ProposalView<'a> {
 
 impl PreparedCommand {
     /// The entries of an append, read again. Other commands have none.
-    pub(in crate::ledger) fn entries(&self) -> impl Iterator<Item = EntryView<'_>> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = EntryView<'_>> {
         let entries = match (Commands { reader: Reader::new(&self.bytes), left: 1 }).next() {
             Some(Ok(CommandView::Append(append))) => Some(append.entries()),
             _ => None,
@@ -316,22 +316,22 @@ impl<'a> AppendView<'a> {
     }
 
     /// The contents of the entries that the request's entries are about, by the numbers of the latter.
-    pub(in crate::ledger) fn witnesses(&self) -> impl Iterator<Item = (u32, &'a [u8])> + use<'a> {
+    pub(crate) fn witnesses(&self) -> impl Iterator<Item = (u32, &'a [u8])> + use<'a> {
         let mut reader = Reader::new(self.witnesses);
         (0..self.witness_count).map_while(move |_| read_witness(&mut reader).ok())
     }
 
     /// How many entries it can have: the stated number, unless its bytes are too few for that.
-    pub(in crate::ledger) fn entries_max(&self) -> usize {
+    pub(crate) fn entries_max(&self) -> usize {
         const ENTRY_BYTES_MIN: usize = 16;
         (self.count as usize).min(self.entries.len() / ENTRY_BYTES_MIN)
     }
 
-    pub(in crate::ledger) const fn witness_count(&self) -> usize {
+    pub(crate) const fn witness_count(&self) -> usize {
         self.witness_count as usize
     }
 
-    pub(in crate::ledger) fn clauses(&self) -> impl Iterator<Item = Clause<'a>> + use<'a> {
+    pub(crate) fn clauses(&self) -> impl Iterator<Item = Clause<'a>> + use<'a> {
         let mut reader = Reader::new(self.clauses);
         std::iter::from_fn(move || if reader.is_empty() { None } else { Clause::read(&mut reader).ok() })
     }
@@ -411,13 +411,13 @@ pub struct Entries<'a> {
 
 impl<'a> Entries<'a> {
     /// Skips the next entry like [`Entries::pass`], and returns its bytes.
-    pub(in crate::ledger) fn next_bytes(&mut self) -> Option<Result<&'a [u8], CanonicalError>> {
+    pub(crate) fn next_bytes(&mut self) -> Option<Result<&'a [u8], CanonicalError>> {
         let before = self.rest;
         Some(self.pass()?.map(|()| &before[..before.len() - self.rest.len()]))
     }
 
     /// Skips the next entry without decoding it.
-    pub(in crate::ledger) fn pass(&mut self) -> Option<Result<(), CanonicalError>> {
+    pub(crate) fn pass(&mut self) -> Option<Result<(), CanonicalError>> {
         self.left = self.left.checked_sub(1)?;
         match EntryView::frame(self.rest) {
             Ok((_, rest)) => {

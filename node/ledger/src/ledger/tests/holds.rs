@@ -11,8 +11,8 @@ use tercet_proto::v1::{AccountRule, Amendment, Cutoff, Entry, HoldTerms, Limit, 
 use super::clearing_rules::{append, control, declare, house, link, paid, send};
 use super::support::{Replica, payment, request, settings, takeover};
 use crate::epoch::Epoch;
-use crate::ledger::fates::Fate;
-use crate::ledger::kept::Stored;
+use crate::ledger::journal::fates::Fate;
+use crate::ledger::storage::kept::Stored;
 use crate::ledger::{Command, DueHolds, HoldSurvey};
 use crate::records::{salvaged_hold_key, timeout_key};
 
