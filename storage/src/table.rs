@@ -117,6 +117,11 @@ impl Table {
         find(std::slice::from_ref(self), hash)
     }
 
+    /// Reads what its filter has of these hashes, so that the processor's cache has it for [`Table::find`].
+    pub fn prefetch(&self, hashes: &[KeyHash]) {
+        self.filter.iter().for_each(|filter| filter.prefetch(hashes));
+    }
+
     /// This table's newest mark of a journal that begins at or before `seq`.
     pub fn mark_by_seq(&self, journal: u32, seq: u64) -> Result<Option<MarkRow>, TableError> {
         self.head.tree.floor_by_seq(&self.file, journal, seq)

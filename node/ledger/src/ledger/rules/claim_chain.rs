@@ -66,22 +66,33 @@ impl Claimant {
     }
 }
 
-impl From<Marker> for Chain {
-    fn from(marker: Marker) -> Self {
-        Self(SmallVec::from(marker.bytes()))
+impl From<&[u8]> for Chain {
+    fn from(name: &[u8]) -> Self {
+        Self(SmallVec::from(name))
     }
 }
 
+impl From<Marker> for Chain {
+    fn from(marker: Marker) -> Self {
+        Self::from(marker.bytes())
+    }
+}
+
+/// Lengthens a name by a part of 255 bytes at most.
+#[inline]
+pub(super) fn push_part<const N: usize>(name: &mut SmallVec<u8, N>, part: &[u8]) {
+    name.push(u8::try_from(part.len()).unwrap_or(u8::MAX));
+    name.extend_from_slice_copy(part);
+}
+
 impl Chain {
-    /// Each part has 255 bytes at most.
     pub(crate) fn new(kind: MarkerKind, parts: &[&[u8]]) -> Self {
-        parts.iter().fold(Self::from(Marker::new(kind, &[])), |chain, part| chain.with(part))
+        parts.iter().fold(Self::from(kind.head().as_slice()), |chain, part| chain.with(part))
     }
 
     /// The chain of a longer name.
     pub(crate) fn with(mut self, part: &[u8]) -> Self {
-        self.0.push(u8::try_from(part.len()).unwrap_or(u8::MAX));
-        self.0.extend_from_slice_copy(part);
+        push_part(&mut self.0, part);
         self
     }
 

@@ -5,6 +5,7 @@
 //! unless its request lists them; a claim of `references.rs` still counts.
 
 mod banks;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
-use self::banks::{Spelling, banks, spellings};
+use self::banks::{Bank, Spelling, banks};
+use self::names::Names;
 use super::claim_chain::{Chain, Claimant, content};
 use super::references::{Obstacle, Resolved, linked_claim, payer_claim, posted_marker};
 use super::repeated::Repeated;
@@ -102,8 +104,7 @@ impl Inquiry<'_> {
         self.found.extend(how.map(|how| Repeated { how, seq: old.seq, rule: visit.rule }));
     }
 
-    /// Returns the length of the chain.
-    fn visit(&mut self, visit: Visit, mut chain: Chain) -> Result<u16, LedgerError> {
+    fn visit(&mut self, visit: Visit, mut chain: Chain) -> Result<(), LedgerError> {
         let (journal, keys) = (self.journal, self.keys);
         let end = chain.end(journal, keys)?;
         let newest = chain.below(journal, keys, end.length)?;
@@ -123,38 +124,49 @@ impl Inquiry<'_> {
             self.compare(visit, &old);
             next = chain.before(journal, keys, &old)?;
         }
-        if let Some(key) = end.free.filter(|key| claims && self.wanted.iter().all(|(other, _)| other != key))
-        {
+        if let Some(key) = end.free.filter(|_| claims) {
             // An adopted hold counts only once its POST is adopted, too.
             let previous = if self.adopted.is_some() {
                 end.length.checked_sub(1)
             } else {
                 newest.map(|it| it.generation)
             };
-            self.wanted.push((key, content(self.facts, self.is_hold, previous)));
+            self.want(key, previous);
         }
-        Ok(end.length)
+        Ok(())
     }
 
-    /// A file may give one TxId to all its payments. So a name's later claimants are also kept by their EndToEndId, and those with a UETR,
-    /// which rules out most others, apart from those without.
-    fn visit_transaction(&mut self, visit: Visit, name: &Chain) -> Result<(), LedgerError> {
+    /// `previous` is the newest generation that counts before the one with this key.
+    fn want(&mut self, key: JournalKey, previous: Option<u16>) {
+        if self.wanted.iter().all(|(other, _)| *other != key) {
+            self.wanted.push((key, content(self.facts, self.is_hold, previous)));
+        }
+    }
+
+    /// Most names are new, and nothing is compared with them.
+    fn visit_all(&mut self, names: &mut Names<'_>) -> Result<(), LedgerError> {
+        for name in names.fetch() {
+            match self.keys.find(&name.first)? {
+                None if name.visit.claims => self.want(name.first, None),
+                None => {}
+                Some(_) if name.visit.rule == Rule::Transaction => {
+                    self.visit_transaction(name.visit, name.chain())?;
+                }
+                Some(_) => self.visit(name.visit, name.chain())?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A file may give one TxId to all its payments. So the later claimants of a TxId that has one are also kept by their EndToEndId.
+    fn visit_transaction(&mut self, visit: Visit, mut all: Chain) -> Result<(), LedgerError> {
         let own_id = self.facts.id;
-        for has_uetr in [false, true] {
-            let visit = Visit { claims: visit.claims && has_uetr == self.facts.has_uetr, ..visit };
-            let mut all = name.clone().with(&[has_uetr.into()]);
-            if self.visit(visit, all.clone())? == 0 {
-                continue;
-            }
-            let first = all.below(self.journal, self.keys, 1)?;
-            first
-                .iter()
-                .filter(|it| !(self.is_companion)(it.seq))
-                .for_each(|first| self.compare(visit, first));
-            self.visit(visit, all.clone().with(&own_id.to_le_bytes()))?;
-            if own_id != 0 {
-                self.visit(Visit { claims: false, ..visit }, all.with(&0_u32.to_le_bytes()))?;
-            }
+        self.visit(visit, all.clone())?;
+        let first = all.below(self.journal, self.keys, 1)?;
+        first.iter().filter(|it| !(self.is_companion)(it.seq)).for_each(|first| self.compare(visit, first));
+        self.visit(visit, all.clone().with(&own_id.to_le_bytes()))?;
+        if own_id != 0 {
+            self.visit(Visit { claims: false, ..visit }, all.with(&0_u32.to_le_bytes()))?;
         }
         Ok(())
     }
@@ -185,17 +197,18 @@ impl Inquiry<'_> {
             payee: [a, b, c],
             ..facts_by_key(entry, label, hold)
         };
+        let mut names = Names::new(journal.id, self.keys);
         if let Some(uetr) = uetr {
             let name = payment::payment_name(uetr, is_fee);
             let of_hold = hold.map(|hold| banks(journal, hold));
             let payers = of_hold.as_ref().map_or(&payers, |[payers, _]| payers);
             // A bank may pass on the UETR that it has got from the one that it was a part of.
-            for payer in payers.iter().flat_map(|it| spellings(journal, it)).filter(|it| it.until.is_none()) {
-                self.visit(Visit::new(Rule::UetrPaid, &[payer]), payer_claim(payer.name, name).into())?;
+            for payer in payers.iter().flat_map(Bank::spellings).filter(|it| it.until.is_none()) {
+                names.add_marker(Visit::new(Rule::UetrPaid, &[payer]), &payer_claim(payer.name, name));
             }
-            for payee in payees.iter().filter(|_| !is_fee).flat_map(|it| spellings(journal, it)) {
-                let chain = Chain::new(MarkerKind::Received, &[&name, payee.name.as_bytes()]);
-                self.visit(Visit::new(Rule::UetrReceived, &[payee]), chain)?;
+            for payee in payees.iter().filter(|_| !is_fee).flat_map(Bank::spellings) {
+                let visit = Visit::new(Rule::UetrReceived, &[payee]);
+                names.add(visit, MarkerKind::Received, &[&[&name, payee.name.as_bytes()]]);
             }
         }
         if let (Some(tx_id), Some(payer), Some(message)) = (tx_id, payers.first(), self.facts.form.message())
@@ -209,7 +222,7 @@ impl Inquiry<'_> {
                 &day.to_le_bytes(),
                 &sender.to_le_bytes(),
             ];
-            self.visit(Visit::new(Rule::IdInFile, &[]), Chain::new(MarkerKind::IdInFile, &parts))?;
+            names.add(Visit::new(Rule::IdInFile, &[]), MarkerKind::IdInFile, &[&parts]);
         }
         let is_unnamed = self.facts.form.is_imported() && own.uetr.or(own.transaction).is_none();
         let pairs = payers.iter().flat_map(|payer| payees.iter().map(move |payee| (payer, payee)));
@@ -228,35 +241,40 @@ impl Inquiry<'_> {
                     amounts.push(amount);
                 }
             }
-            let names = spellings(journal, payer).into_iter();
-            let names =
-                names.flat_map(|from| spellings(journal, payee).into_iter().map(move |to| [from, to]));
+            let spelt = payer.spellings().flat_map(|from| payee.spellings().map(move |to| [from, to]));
             for ([from, to], (currency, amount)) in
-                names.flat_map(|it| amounts.iter().map(move |sum| (it, sum)))
+                spelt.flat_map(|it| amounts.iter().map(move |sum| (it, sum)))
             {
                 let terms = [from.name.as_bytes(), to.name.as_bytes(), currency, amount, &[is_fee.into()]];
-                if let Some(tx_id) = tx_id {
+                if let Some(id) = tx_id {
                     let visit =
                         Visit { compares: own_tx_id.is_some(), ..Visit::new(Rule::Transaction, &[from, to]) };
-                    self.visit_transaction(
-                        visit,
-                        &Chain::new(MarkerKind::Transaction, &terms).with(tx_id.as_bytes()),
-                    )?;
+                    // A UETR rules out most other claimants, so those that have one are kept apart.
+                    for has_uetr in [false, true] {
+                        let visit =
+                            Visit { claims: visit.claims && has_uetr == self.facts.has_uetr, ..visit };
+                        names.add(
+                            visit,
+                            MarkerKind::Transaction,
+                            &[&terms, &[id.as_bytes(), &[has_uetr.into()]]],
+                        );
+                    }
                 }
                 if let Some(id) = end_to_end {
-                    let (name, visit) =
-                        (Chain::new(MarkerKind::EndToEnd, &terms), Visit::new(Rule::EndToEnd, &[from, to]));
-                    let chain =
-                        |of_unnamed: bool| name.clone().with(id.as_bytes()).with(&[of_unnamed.into()]);
-                    self.visit(Visit { claims: visit.claims && is_unnamed, ..visit }, chain(true))?;
-                    self.visit(
-                        Visit { claims: visit.claims && !is_unnamed, compares: is_unnamed, ..visit },
-                        chain(false),
-                    )?;
+                    let visit = Visit::new(Rule::EndToEnd, &[from, to]);
+                    for of_unnamed in [true, false] {
+                        let claims = visit.claims && of_unnamed == is_unnamed;
+                        let visit = Visit { claims, compares: of_unnamed || is_unnamed, ..visit };
+                        names.add(
+                            visit,
+                            MarkerKind::EndToEnd,
+                            &[&terms, &[id.as_bytes(), &[of_unnamed.into()]]],
+                        );
+                    }
                 }
             }
         }
-        Ok(())
+        self.visit_all(&mut names)
     }
 
     /// `held_name` is the name of a return of a POST.
@@ -284,9 +302,7 @@ impl Inquiry<'_> {
         }
         let [payers, _] = banks(journal, entry);
         for payer in &payers {
-            for (name, from) in
-                name.iter().flat_map(|name| spellings(journal, payer).into_iter().map(move |it| (name, it)))
-            {
+            for (name, from) in name.iter().flat_map(|name| payer.spellings().map(move |it| (name, it))) {
                 self.visit(Visit::new(Rule::ReturnId, &[from]), payer_claim(from.name, *name).into())?;
             }
             // The POSTs of one hold are one payment.

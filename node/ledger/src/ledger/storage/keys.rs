@@ -9,6 +9,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use smallvec::SmallVec;
 use tercet_proto::limits::MAX_KEY_BYTES;
 use tercet_storage::index::{SortedChanges, Tables};
 use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
@@ -53,6 +54,13 @@ pub(crate) enum MarkerKind {
     ReturnAmount = 10,
 }
 
+impl MarkerKind {
+    /// The first bytes of a marker of the first generation.
+    pub(crate) const fn head(self) -> [u8; 4] {
+        [u8::MAX, self as u8, 0, 0]
+    }
+}
+
 /// A fact that is kept like a key of a journal. Its bytes are 0xFF, its kind, its generation u16, and its parts. No key has 0xFF,
 /// because keys are UTF-8.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -65,7 +73,7 @@ impl Marker {
     /// The parts have 60 bytes at most.
     pub(crate) fn new(kind: MarkerKind, parts: &[&[u8]]) -> Self {
         let (mut bytes, mut length) = ([0; MAX_KEY_BYTES], 4);
-        bytes[..2].copy_from_slice(&[u8::MAX, kind as u8]);
+        bytes[..length].copy_from_slice(&kind.head());
         for part in parts {
             bytes[length..length + part.len()].copy_from_slice(part);
             length += part.len();
@@ -247,6 +255,14 @@ impl Keys {
         for key in keys {
             self.hot.prefetch(lower(key.hash));
             self.frozen.iter().for_each(|frozen| frozen.table.prefetch(lower(key.hash)));
+        }
+    }
+
+    /// Like [`Keys::prefetch`], for keys about which the tables have not been asked.
+    pub(crate) fn prefetch_with_filters(&self, keys: &[JournalKey]) {
+        for some in keys.chunks(READ_AHEAD) {
+            self.prefetch(some);
+            self.tables.prefetch(&some.iter().map(|key| key.hash).collect::<SmallVec<_, READ_AHEAD>>());
         }
     }
 

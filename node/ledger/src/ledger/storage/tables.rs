@@ -272,6 +272,10 @@ impl TableSet {
         table::may_have(&self.tables, hashes).unwrap_or_else(|_| vec![true; hashes.len()])
     }
 
+    pub(crate) fn prefetch(&self, hashes: &[KeyHash]) {
+        self.tables.iter().for_each(|table| table.prefetch(hashes));
+    }
+
     #[inline]
     pub(crate) fn find(&self, hash: KeyHash) -> Result<Option<KeyRecord>, LedgerError> {
         Ok(self.read(|| table::find(&self.tables, hash))?.map(KeyRecord::from_bytes))

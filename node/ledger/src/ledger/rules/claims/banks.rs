@@ -14,6 +14,26 @@ pub(super) struct Bank<'a> {
     pub(super) account: &'a str,
     pub(super) currency: [u8; 3],
     pub(super) amount: u128,
+    /// The names that it had before they became its aliases.
+    former_names: &'a [String],
+    /// The bank that it has been a part of, and the seq at which that ended.
+    former_parent: Option<(&'a str, u64)>,
+}
+
+impl<'a> Bank<'a> {
+    fn new(journal: &'a Journal, name: &'a str, account: &'a str, currency: [u8; 3], amount: u128) -> Self {
+        let (former_names, former_parent) =
+            (journal.accounts.former_names(name), journal.accounts.former_parent(name, account));
+        Self { name, account, currency, amount, former_names, former_parent }
+    }
+
+    /// The names under which it may have claims, its own first.
+    pub(super) fn spellings(&self) -> impl Iterator<Item = Spelling<'a>> + use<'a> {
+        let other = |name, until| Spelling { name, is_present: false, until };
+        std::iter::once(Spelling { name: self.name, is_present: true, until: None })
+            .chain(self.former_names.iter().map(move |name| other(name.as_str(), None)))
+            .chain(self.former_parent.map(|(name, seq)| other(name, Some(seq))))
+    }
 }
 
 type Banks<'a> = SmallVec<Bank<'a>, 2>;
@@ -24,7 +44,7 @@ pub(super) fn banks<'a>(journal: &'a Journal, entry: &EntryView<'a>) -> [Banks<'
         let (accounts, PostingView { account, currency, amount, .. }) = (&journal.accounts, posting);
         let name = position_participant(journal, &posting)
             .map_or_else(|| accounts.owner(account).0, |name| accounts.aliases().participant(name));
-        Bank { name, account, currency, amount: amount.into() }
+        Bank::new(journal, name, account, currency, amount.into())
     };
     if entry.postings().len() == 2 {
         return [Side::Debit, Side::Credit]
@@ -32,10 +52,7 @@ pub(super) fn banks<'a>(journal: &'a Journal, entry: &EntryView<'a>) -> [Banks<'
     }
     let parties = parties(journal, entry);
     [parties.payers, parties.payees].map(|side| {
-        let banks = side.into_iter();
-        banks
-            .map(|it| Bank { name: it.bank, account: it.account, currency: it.currency, amount: it.amount })
-            .collect()
+        side.into_iter().map(|it| Bank::new(journal, it.bank, it.account, it.currency, it.amount)).collect()
     })
 }
 
@@ -46,15 +63,4 @@ pub(super) struct Spelling<'a> {
     pub(super) is_present: bool,
     /// The bank has been a part of the one with this name only before this seq, so that another may have made the claim.
     pub(super) until: Option<u64>,
-}
-
-/// The bank's own name first.
-pub(super) fn spellings<'a>(journal: &'a Journal, bank: &Bank<'a>) -> SmallVec<Spelling<'a>, 2> {
-    let other = |name, until| Spelling { name, is_present: false, until };
-    let mut all = SmallVec::from([Spelling { name: bank.name, is_present: true, until: None }]);
-    all.extend(journal.accounts.former_names(bank.name).iter().map(|name| other(name.as_str(), None)));
-    all.extend(
-        journal.accounts.former_parent(bank.name, bank.account).map(|(name, seq)| other(name, Some(seq))),
-    );
-    all
 }
