@@ -1,37 +1,50 @@
-//! The steps of a clearing house: import, settlement, delivery and the calendar. What is public here serves Tercet's own programs, and
-//! is no interface for others.
+//! The steps of a clearing house: import, settlement, delivery, the calendar, statements, reconciliation and packs. What is public here
+//! serves Tercet's own programs, and is no interface for others.
 //!
 //! The node enforces what must hold for every caller, this library orders the steps, and the command line parses and prints. The library
-//! reaches the cluster through [`Journals`] and everything else through [`Host`], so the simulation runs the same code.
+//! reaches the cluster through [`Journals`] and everything else through [`Host`], so the simulation runs the same code. Statements,
+//! reconciliation and packs only read the cluster, and take a client.
 //!
 //! Invariant: nothing here prints, reads the wall clock, or depends on a random order.
 
 pub mod amounts;
 mod context;
 pub mod conversion;
+pub mod counterparties;
+pub mod day;
 #[allow(missing_docs)]
 pub mod deliver;
 #[allow(missing_docs)]
 pub mod ends;
 mod failure;
 pub mod geo;
+mod hashed;
 #[allow(missing_docs)]
 pub mod holds;
 pub mod house;
 #[allow(missing_docs)]
 pub mod import;
+#[allow(missing_docs)]
+pub mod inclusion;
 mod notice;
 #[allow(missing_docs)]
 pub mod once;
 #[allow(missing_docs)]
 pub mod overrides;
+#[allow(missing_docs)]
+pub mod pack;
 pub mod participants;
+#[allow(missing_docs)]
+pub mod reconcile;
 #[allow(missing_docs)]
 pub mod reservations;
 #[allow(missing_docs)]
 pub mod schedule;
 #[allow(missing_docs)]
 pub mod settle;
+#[allow(missing_docs)]
+pub mod signing;
+pub mod statement;
 pub mod text;
 pub mod typed;
 

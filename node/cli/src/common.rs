@@ -8,7 +8,6 @@ pub(crate) mod borrower;
 pub(crate) mod catch_up;
 pub(crate) mod checks;
 pub(crate) mod connect;
-pub(crate) mod counterparties;
 pub(crate) mod doubted;
 pub(crate) mod drills;
 pub mod exit;

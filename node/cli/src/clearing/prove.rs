@@ -6,13 +6,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use tercet_clearing::Notice;
+use tercet_clearing::day::day_of;
+use tercet_clearing::inclusion::Proof;
 use tercet_proto::v1;
 
-use crate::clearing::inclusion::Proof;
 use crate::common::books::EntryName;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{day_of, progress, write_out};
+use crate::common::frozen::{progress, write_out};
 use crate::common::once;
 use crate::common::output::notify;
 

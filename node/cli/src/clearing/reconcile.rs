@@ -1,60 +1,31 @@
 //! `tercet reconcile`: compares what a file says of an account with the journal's statement.
 //!
 //! Invariant: the exit code is 0 only if something was compared, nothing differs, and nothing is unread that may be a payment of the account.
-//! Whatever the file states is compared, or the verdict says that it was not.
 
-mod camt;
-mod columns;
-mod compare;
-mod entry;
-mod facts;
-mod item;
-mod names;
-mod pairs;
-mod parties;
-mod posts;
 mod report;
-mod rows;
-mod source;
-mod summary;
-#[cfg(test)]
-mod tests;
-mod totals;
-mod unchecked;
 
 use std::path::PathBuf;
 
 use clap::Args;
 use tercet_clearing::Notice;
-use tercet_clearing::overrides::Doubt;
-use tercet_iso20022::message::Direction;
+use tercet_clearing::overrides::{Doubt, Overrides};
+use tercet_clearing::reconcile::{self, Comparison, Error, FileError, Parsed, Reason, Reconciled, Request};
 use tercet_iso20022::read::load;
-use tercet_proto::canonical::{BusinessDate, CurrencySpec};
-use tercet_proto::client::Client;
-use tercet_proto::text::quote;
+use tercet_proto::canonical::BusinessDate;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 
-use self::compare::{Books, Comparison, compare};
-use self::item::Kind;
-use self::item::{Claim, Item, References, Source, shifted};
-use self::names::Names;
-use self::source::Parsed;
-use self::unchecked::Reason;
+use self::report::sentence;
 use crate::clearing::table_args::TableArgs;
+use crate::clearing::terminal::Terminal;
 use crate::common::anyway::AnywayArgs;
-use crate::common::books::{digits_of_typed, minor_units, never_posted};
+use crate::common::books::digits_of_typed;
 use crate::common::connect::EndpointArgs;
 use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{check_period, progress, unread_holds};
 use crate::common::once::parse_date;
 use crate::common::output::{counted, even_unread, notify, print, printable, warn_if_odd};
-use tercet_clearing::house::house_name;
-use tercet_clearing::records::Tie;
-
-/// An entry that the period lacks is looked for so many days before and after it, to tell a wrong date from a missing entry.
-const NEARBY_DAYS: i64 = 7;
 
 /// Arguments of `tercet reconcile`.
 #[derive(Debug, Args)]
@@ -111,6 +82,37 @@ fn parse_code(text: &str) -> Result<[u8; 3], &'static str> {
     code.filter(|code| code.iter().all(u8::is_ascii_uppercase)).ok_or("it is not three letters")
 }
 
+impl ReconcileArgs {
+    fn request(&self) -> Request<'_> {
+        Request {
+            journal: &self.journal,
+            account: &self.account,
+            file_account: self.file_account.as_deref(),
+            from: self.from.as_deref().and_then(BusinessDate::parse),
+            to: self.to.as_deref().and_then(BusinessDate::parse),
+            currency: self.currency,
+            is_partial: self.partial,
+        }
+    }
+
+    fn in_file(&self, failure: Failure) -> Failure {
+        failure.while_doing(printable(&self.file.to_string_lossy()))
+    }
+}
+
+impl From<FileError> for Failure {
+    fn from(error: FileError) -> Self {
+        match error {
+            FileError::NoSuchAccount { .. } => {
+                Self::input(format!("{error}: choose one with --file-account"))
+            }
+            FileError::Unreadable(_) | FileError::AtLine { .. } | FileError::NoStatement => {
+                Self::input(error.to_string())
+            }
+        }
+    }
+}
+
 /// Compares a file with the journal.
 ///
 /// # Errors
@@ -119,46 +121,32 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     check_period(args.from.as_deref(), args.to.as_deref())?;
     let overrides = args.anyway.given()?;
     warn_if_odd(&args.account);
-    let in_file = |failure: Failure| failure.while_doing(printable(&args.file.to_string_lossy()));
-    let bytes = load(&args.file).map_err(|error| in_file(Failure::input(error.to_string())))?;
-    let parsed = Parsed::of(bytes, args.table.options()).map_err(in_file)?;
+    let bytes = load(&args.file).map_err(|error| args.in_file(Failure::input(error.to_string())))?;
+    let file = Parsed::of(bytes, args.table.options()).map_err(|error| args.in_file(error.into()))?;
 
     let client = args.endpoint.connect()?;
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-    let currencies: Vec<CurrencySpec> = journal.currencies.iter().filter_map(currency_of).collect();
     if let Some(code) = args.currency {
         digits_of_typed(&journal, &String::from_utf8_lossy(&code))
             .map_err(|failure| failure.while_doing("--currency"))?;
     }
-    let names = names(&client, &journal, &args).await?;
-    let mut source = parsed.source(&names, &currencies).map_err(in_file)?;
-    source.warnings.iter().for_each(|warning| notify(Notice::DetailNotCompared, warning));
-    narrow(&mut source, &args);
-
-    let today = BusinessDate::parse(&journal.business_date);
-    let compared = source.currencies.clone();
-    let fetch = Fetch { client: &client, args: &args, currencies: &currencies, today, compared };
-    let dates = source.items.iter().filter(|item| !item.is_outside).filter_map(|item| item.date);
-    let (mut books, period) = fetch.books(source.period(dates)).await?;
-    // A list of another year has nothing in common with the journal either.
-    source.is_about_other_banks &= !period.dates.is_empty();
-    books.names = names;
-    parties::complete(&client, &args.journal, &source.items, &mut books.items).await?;
-    resolve_banks(&mut source, &mut books);
-    posts::merge(&source.items, &mut books.items);
-    let mut result = compare(&source, &books);
-    if result.differences.iter().any(|difference| difference.kind == Kind::MissingInJournal) {
-        let mut nearby = fetch.nearby(&books).await?;
-        parties::complete(&client, &args.journal, &source.items, &mut nearby).await?;
-        books.items.extend(nearby);
-        resolve_banks(&mut source, &mut books);
-        result = compare(&source, &books);
+    let waiting = progress(args.json);
+    let report = |reconciled: &Reconciled<'_>| conclude(reconciled, &args, &overrides);
+    match reconcile::reconcile(&client, &Terminal, &journal, args.request(), file, &waiting, report).await {
+        Ok(verdict) => verdict,
+        Err(Error::File(error)) => Err(args.in_file(error.into())),
+        Err(Error::Cluster(failure)) => Err(failure.into()),
     }
+}
 
-    let mut doubts = tell_of_rest(&result, &period, args.partial);
-    doubts.extend(unread_holds(books.items.iter().filter_map(|item| item.posting.as_deref())));
-    let write = if args.json { report::json } else { report::text };
-    even_unread(print(&write(&result, &args.account, &period)))?;
+/// Prints the result, and gives it its exit code.
+fn conclude(reconciled: &Reconciled<'_>, args: &ReconcileArgs, overrides: &Overrides) -> Result<(), Failure> {
+    let Reconciled { comparison: result, period, first_unread_hold } = reconciled;
+    let in_file = |failure| args.in_file(failure);
+    let mut doubts = tell_of_rest(result, period, args.partial);
+    doubts.extend(first_unread_hold.map(unread_holds));
+    let write = if args.json { reconcile::to_json } else { report::text };
+    even_unread(print(&write(result, &args.account, period)))?;
     let unread =
         if doubts.is_empty() { String::new() } else { format!("; not compared: {}", doubts.join("; ")) };
     match result.count() {
@@ -169,7 +157,7 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
         0 if doubts.is_empty() => Ok(()),
         0 => {
             let why = format!("it agrees only in part{unread}");
-            stop_unless(&overrides, Doubt::NotCompared, Exit::InPart, &why).map_err(in_file)
+            stop_unless(overrides, Doubt::NotCompared, Exit::InPart, &why).map_err(in_file)
         }
         count => Err(in_file(Failure::new(
             Exit::Verification,
@@ -178,171 +166,14 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     }
 }
 
-fn currency_of(currency: &v1::Currency) -> Option<CurrencySpec> {
-    Some(CurrencySpec {
-        code: currency.code.as_bytes().try_into().ok()?,
-        digits: currency.digits().try_into().ok()?,
-    })
-}
-
-/// What a file may call the account. A misspelt account must not pass for one without entries.
-async fn names(client: &Client, journal: &v1::Journal, args: &ReconcileArgs) -> Result<Names, Failure> {
-    let accounts = client.accounts(&journal.name, None).await?;
-    let rules: Vec<&v1::AccountRule> = accounts.iter().filter_map(|account| account.rule.as_ref()).collect();
-    let own = rules.iter().find(|rule| rule.account == args.account);
-    let mut names = Names::of(&args.account);
-    if own.is_none() && journal.accounts() == v1::AccountsRule::Declared {
-        client.account(&journal.name, &args.account).await?;
-    } else if own.is_none() && client.balances(&journal.name, Some(&args.account)).await?.is_empty() {
-        return Err(never_posted(&args.account));
-    }
-    let own =
-        own.filter(|rule| rule.role() == v1::account_rule::Role::Position && args.file_account.is_none());
-    names.account = args.file_account.clone().unwrap_or_else(|| args.account.clone());
-    names.is_given = args.file_account.is_some();
-    names.participant = own.map(|rule| rule.participant.clone()).unwrap_or_default();
-    names.house = house_name(&accounts).to_owned();
-    rules.iter().for_each(|rule| names.add(&rule.account, &rule.participant));
-    for rule in &rules {
-        if let Some((Tie::Alias, alias)) = Tie::of(rule) {
-            names.aliases.insert(alias.to_owned(), rule.participant.clone());
-        }
-    }
-    names.add(&args.account, "");
-    Ok(names)
-}
-
-/// Gives each item the bank on its other side. In a journal that declares no accounts, only the postings tell which there are.
-fn resolve_banks(source: &mut Source, books: &mut Books) {
-    for item in &mut books.items {
-        if let Some(line) = &item.posting {
-            books.names.add(&line.counterparty, "");
-            item.other_bank = books.names.owner(&line.counterparty).to_owned();
-        }
-    }
-    for item in &mut source.items {
-        item.other_bank = facts::other_bank(item, &books.names).unwrap_or_default().to_owned();
-    }
-}
-
-fn item_of(line: v1::StatementLine, currency: CurrencySpec) -> Result<Item, Failure> {
-    let direction =
-        if line.side() == v1::posting::Side::Debit { Direction::Debit } else { Direction::Credit };
-    let ids = line.references.as_ref();
-    let item = Item {
-        date: BusinessDate::parse(&line.date),
-        references: ids
-            .map(|ids| References::new(&ids.uetr, &ids.transaction_id, &ids.end_to_end_id))
-            .unwrap_or_default(),
-        key: line.key.clone(),
-        place: format!("{}-{}", line.seq, line.posting),
-        balance: Some(minor_units(&line.balance)?),
-        is_settlement: line.kind() == v1::entry::Kind::Settlement,
-        ..Item::new(line.seq, direction, currency, line.amount.into())
-    };
-    Ok(Item { posting: Some(Box::new(line)), ..item })
-}
-
-/// Lets the flags overrule the file.
-fn narrow(source: &mut Source, args: &ReconcileArgs) {
-    let [from, to] = [&args.from, &args.to].map(|date| date.as_deref().and_then(BusinessDate::parse));
-    for item in &mut source.items {
-        let is_other_date = item.date.is_some_and(|date| Some(date) < from || to.is_some_and(|to| date > to));
-        item.is_outside = is_other_date || args.currency.is_some_and(|code| code != item.currency.code);
-    }
-    source.from = from.or(source.from.filter(|stated| to.is_none_or(|to| *stated <= to)));
-    source.to = to.or(source.to);
-    if let Some(code) = args.currency {
-        source.currencies = Some(vec![code]);
-    }
-    if args.partial {
-        source.claim = Claim::Part;
-    }
-}
-
-/// Reads the journal's side.
-struct Fetch<'a> {
-    client: &'a Client,
-    args: &'a ReconcileArgs,
-    currencies: &'a [CurrencySpec],
-    /// The journal's business date.
-    today: Option<BusinessDate>,
-    /// The currencies that are compared. None: all.
-    compared: Option<Vec<[u8; 3]>>,
-}
-
-impl Fetch<'_> {
-    /// The statement of these dates. None: the journal's business date.
-    async fn books(
-        &self,
-        dates: Option<(BusinessDate, BusinessDate)>,
-    ) -> Result<(Books, v1::Period), Failure> {
-        let (from_date, to_date) =
-            dates.map(|(from, to)| (from.to_string(), to.to_string())).unwrap_or_default();
-        let (journal, account) = (self.args.journal.clone(), self.args.account.clone());
-        let mut request = v1::GetStatementRequest { journal, account, ..Default::default() };
-        let is_future = dates.zip(self.today).is_some_and(|((from, _), today)| from > today);
-        if !is_future {
-            (request.from_date, request.to_date) = (from_date.clone(), to_date.clone());
-        }
-        let mut statement = self.client.statement(&request, &progress(self.args.json)).await?;
-        // Dates that have not begun have no postings, and open with today's balances.
-        if is_future {
-            statement.period = v1::Period { from_date, to_date, dates: Vec::new(), ..statement.period };
-            statement.lines.clear();
-            statement.balances.iter_mut().for_each(|row| row.opening.clone_from(&row.closing));
-        }
-        let period = statement.period;
-        let answered = BusinessDate::parse(&period.from_date).zip(BusinessDate::parse(&period.to_date));
-        let mut books = Books { period: dates.or(answered), ..Books::default() };
-        for row in &statement.balances {
-            books.opening.insert(self.currency(&row.currency)?.code, minor_units(&row.opening)?);
-        }
-        for line in statement.lines {
-            let currency = self.currency(&line.currency)?;
-            let is_outside = self.compared.as_ref().is_some_and(|codes| !codes.contains(&currency.code));
-            books.items.push(Item { is_outside, ..item_of(line, currency)? });
-        }
-        Ok((books, period))
-    }
-
-    fn currency(&self, code: &str) -> Result<CurrencySpec, Failure> {
-        let known = self.currencies.iter().find(|known| known.code == code.as_bytes()).copied();
-        known.ok_or_else(|| {
-            Failure::failed(format!("the journal has just got the currency {}: run this again", quote(code)))
-        })
-    }
-
-    /// The postings of the days around the period.
-    async fn nearby(&self, books: &Books) -> Result<Vec<Item>, Failure> {
-        let Some((from, to)) = books.period else { return Ok(Vec::new()) };
-        let mut items = Vec::new();
-        for dates in
-            [shifted(from, -NEARBY_DAYS).zip(shifted(from, -1)), shifted(to, 1).zip(shifted(to, NEARBY_DAYS))]
-        {
-            if dates.is_some_and(|(first, _)| Some(first) <= self.today) {
-                items.extend(
-                    self.books(dates)
-                        .await?
-                        .0
-                        .items
-                        .into_iter()
-                        .map(|item| Item { is_outside: true, ..item }),
-                );
-            }
-        }
-        Ok(items)
-    }
-}
-
 /// Tells of the details that were not compared, and returns the parts that may hold payments.
 fn tell_of_rest(result: &Comparison<'_>, period: &v1::Period, is_partial: bool) -> Vec<String> {
     let mut doubts = Vec::new();
     for subject in result.unchecked.subjects() {
         if subject.may_be_payments && !(is_partial && subject.reason == Reason::MissingPages) {
-            doubts.push(subject.sentence());
+            doubts.push(sentence(&subject));
         } else {
-            notify(Notice::DetailNotCompared, &format!("not compared: {}", subject.sentence()));
+            notify(Notice::DetailNotCompared, &format!("not compared: {}", sentence(&subject)));
         }
     }
     if !period.frozen {
@@ -355,4 +186,17 @@ fn tell_of_rest(result: &Comparison<'_>, period: &v1::Period, is_partial: bool) 
         );
     }
     doubts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_with_other_accounts_is_a_wrong_input_and_names_the_flag() {
+        let failure =
+            Failure::from(FileError::NoSuchAccount { account: "A".into(), found: vec!["B".into()] });
+        assert_eq!(failure.exit, Exit::Input);
+        assert_eq!(failure.message, r#"it has no account "A", but "B": choose one with --file-account"#);
+    }
 }

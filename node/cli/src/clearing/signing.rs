@@ -1,109 +1,15 @@
-//! Signs files for banks, and checks them.
-//!
-//! A list `NAME.sha256` has a label, a subject and the SHA-256 of files, as `sha256sum -c` reads it. `NAME.sha256.sig` is its detached
-//! signature, and `NAME.sha256.pem` the signer's certificates.
-//!
-//! Invariants: what is signed begins with the label, so it never counts as an approval; only what the caller names is signed; only the
-//! certificates that the checking user names count, whether or not they have expired.
+//! The flags that sign files for banks and check them, and the shell commands that may do that.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use clap::Args;
-use tercet_base::durable::{Access, NewFile};
-use tercet_base::input;
-use tercet_proto::canonical::Sha256;
-use tercet_proto::tls::{CERT, certificates_in, is_signed_by, sign};
+use tercet_clearing::signing::{Signer, SigningError, Trust};
 
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{hex, printable};
 
-const LABEL: &str = "# Tercet signed files, version 1\n# ";
-const LIST: &str = ".sha256";
-const SIGNATURE: &str = ".sha256.sig";
-const CERTIFICATES: &str = ".sha256.pem";
-/// The name of a list for a whole folder.
-const FOLDER: &str = "files";
-/// The curve SM2, 1.2.156.10197.1.301, in DER.
-const SM2: [u8; 10] = [0x06, 0x08, 0x2a, 0x81, 0x1c, 0xcf, 0x55, 0x01, 0x82, 0x2d];
-
-/// Whether a file is one of those that [`Signer::sign_folder`] writes.
-pub(crate) fn is_of_folder_list(name: &str) -> bool {
-    name.strip_prefix(FOLDER).is_some_and(|ending| [LIST, SIGNATURE, CERTIFICATES].contains(&ending))
-}
-
-fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
-    move |error| Failure::failed(format!("{}: {error}", path.display()))
-}
-
-fn hash_of(path: &Path) -> Result<String, Failure> {
-    let (mut file, mut hasher) =
-        (BufReader::with_capacity(1 << 18, File::open(path).map_err(at(path))?), Sha256::default());
-    loop {
-        let bytes = file.fill_buf().map_err(at(path))?;
-        let count = bytes.len();
-        if count == 0 {
-            return Ok(hex(&hasher.finalize()));
-        }
-        hasher.update(bytes);
-        file.consume(count);
-    }
-}
-
-/// What a shell command prints for a text on its standard input. None: it has failed, and has said why on standard error.
-fn run(command: &str, text: &[u8], signature: Option<&Path>) -> Result<Option<Vec<u8>>, Failure> {
-    let mut shell = Command::new("/bin/sh");
-    shell.arg("-c").arg(command).stdin(Stdio::piped()).stdout(Stdio::piped());
-    shell.envs(signature.map(|path| ("TERCET_SIGNATURE", path)));
-    let mut child = shell.spawn().map_err(at(Path::new("/bin/sh")))?;
-    let (input, mut written) = (child.stdin.take(), None);
-    let output = std::thread::scope(|scope| {
-        scope.spawn(|| written = input.map(|mut input| input.write_all(text)));
-        child.wait_with_output()
-    });
-    let output = output.map_err(at(Path::new("/bin/sh")))?;
-    Ok((output.status.success() && matches!(written, Some(Ok(())))).then_some(output.stdout))
-}
-
-/// The first certificate of a file.
-#[derive(Debug)]
-struct Certificate {
-    der: Vec<u8>,
-    /// The file's certificates, without a key that it may have, too.
-    pem: String,
-}
-
-impl Certificate {
-    fn read(path: &Path) -> Result<Self, Failure> {
-        const END: &str = "-----END CERTIFICATE-----";
-        let refused = |why: &dyn std::fmt::Display| Failure::input(format!("{}: {why}", path.display()));
-        let text =
-            String::from_utf8_lossy(&input::read(path, input::SMALL).map_err(|error| refused(&error))?)
-                .into_owned();
-        let blocks = text.split_inclusive(END).filter(|part| part.ends_with(END));
-        let pem: String = blocks
-            .filter_map(|part| Some([&part[part.rfind("-----BEGIN CERTIFICATE-----")?..], "\n"]))
-            .flatten()
-            .collect();
-        let all = certificates_in(pem.as_bytes()).map_err(|why| refused(&why))?;
-        Ok(Self { der: all.first().map(|first| first.to_vec()).unwrap_or_default(), pem })
-    }
-
-    /// Tercet has no code for these.
-    fn is_sm2(&self) -> bool {
-        self.der.windows(SM2.len()).any(|part| part == SM2)
-    }
-}
-
-/// Whether a command has printed two numbers of 256 bits in some encoding, and not a message.
-fn may_be_sm2(signature: &[u8]) -> bool {
-    let is_message = str::from_utf8(signature)
-        .is_ok_and(|text| !text.starts_with("-----BEGIN ") && text.trim().contains(' '));
-    signature.len() >= 64 && !is_message
-}
+const SHELL: &str = "/bin/sh";
 
 /// How a command signs what it writes to `--out`.
 #[derive(Debug, Args)]
@@ -119,114 +25,14 @@ pub(crate) struct SignArgs {
     signer: Option<PathBuf>,
 }
 
-#[derive(Debug)]
-enum Key {
-    Directory(PathBuf),
-    Command(String),
-}
-
-/// Signs lists of files.
-#[derive(Debug)]
-pub(crate) struct Signer {
-    key: Key,
-    certificate: Option<Certificate>,
-}
-
 impl SignArgs {
-    /// None: nothing is to be signed. A key in a directory is tried, so that a wrong one fails before anything is done.
+    /// None: nothing is to be signed.
     pub(crate) fn load(&self) -> Result<Option<Signer>, Failure> {
         if let Some(dir) = &self.sign {
-            let signer = Signer {
-                key: Key::Directory(dir.clone()),
-                certificate: Some(Certificate::read(&dir.join(CERT))?),
-            };
-            return signer.signature(LABEL.as_bytes()).map(|_| Some(signer));
+            return Ok(Some(Signer::from_directory(dir)?));
         }
-        let certificate = self.signer.as_deref().map(Certificate::read).transpose()?;
-        Ok(self.sign_command.clone().map(|command| Signer { key: Key::Command(command), certificate }))
-    }
-}
-
-impl Signer {
-    fn signature(&self, text: &[u8]) -> Result<Vec<u8>, Failure> {
-        let signature = match &self.key {
-            Key::Directory(dir) => {
-                sign(dir, text).map_err(|error| Failure::input(format!("--sign: {error}")))?
-            }
-            Key::Command(command) => {
-                run(command, text, None)?.filter(|printed| !printed.is_empty()).ok_or_else(|| {
-                    Failure::failed(
-                        "--sign-command has given no signature; the same command again signs what is missing",
-                    )
-                })?
-            }
-        };
-        let fits = |it: &Certificate| {
-            if it.is_sm2() { may_be_sm2(&signature) } else { is_signed_by(&it.der, text, &signature) }
-        };
-        match self.certificate.as_ref().filter(|it| !fits(it)) {
-            Some(_) => Err(Failure::input(
-                "the signature does not fit the signer's certificate: it is another key's, or not in binary DER",
-            )),
-            None => Ok(signature),
-        }
-    }
-
-    /// Writes the list `name` of some files in `dir` into `lists`. The same list of the same signer keeps a signature that is valid.
-    /// One by SM2 cannot be checked here, so it is made again.
-    fn sign<'a>(
-        &self,
-        (lists, name): (&Path, &str),
-        subject: &str,
-        dir: &Path,
-        files: impl Iterator<Item = &'a str>,
-    ) -> Result<(), Failure> {
-        let mut text = format!("{LABEL}{}\n", printable(subject));
-        for file in files {
-            text.extend([&hash_of(&dir.join(file))?, "  ", file, "\n"]);
-        }
-        let path = |ending| lists.join(format!("{name}{ending}"));
-        let has = |ending, content: &str| {
-            input::read(&path(ending), input::LARGE).is_ok_and(|found| found == content.as_bytes())
-        };
-        let is_kept = |it: &Certificate| {
-            let is_valid =
-                |signature: Vec<u8>| !it.is_sm2() && is_signed_by(&it.der, text.as_bytes(), &signature);
-            has(CERTIFICATES, &it.pem) && input::read(&path(SIGNATURE), input::SMALL).is_ok_and(is_valid)
-        };
-        if has(LIST, &text) && self.certificate.as_ref().is_some_and(is_kept) {
-            return Ok(());
-        }
-        let put = |ending, bytes: &[u8]| {
-            NewFile::new(path(ending), Access::Ordinary).put(bytes).map_err(at(&path(ending)))
-        };
-        put(SIGNATURE, &self.signature(text.as_bytes())?)?;
-        self.certificate.iter().try_for_each(|it| put(CERTIFICATES, it.pem.as_bytes()))?;
-        put(LIST, text.as_bytes())
-    }
-
-    /// Signs files of `dir` by one list, which goes into the folder `lists`.
-    pub(crate) fn sign_folder<'a>(
-        &self,
-        lists: &Path,
-        subject: &str,
-        dir: &Path,
-        files: impl Iterator<Item = &'a str>,
-    ) -> Result<(), Failure> {
-        self.sign((lists, FOLDER), subject, dir, files)
-    }
-
-    /// Signs each file by a list beside it, for a folder that grows or whose files go to several receivers.
-    pub(crate) fn sign_each<'a>(
-        &self,
-        journal: &str,
-        files: impl IntoIterator<Item = &'a PathBuf>,
-    ) -> Result<(), Failure> {
-        files.into_iter().try_for_each(|path| {
-            let (dir, name) =
-                (path.parent().unwrap_or(path), path.file_name().unwrap_or_default().to_string_lossy());
-            self.sign((dir, &name), &format!("journal {journal}, file {name}"), dir, [&*name].into_iter())
-        })
+        let Some(command) = self.sign_command.clone() else { return Ok(None) };
+        Ok(Some(Signer::external(Box::new(move |text| run(&command, text, None)), self.signer.as_deref())?))
     }
 }
 
@@ -241,123 +47,47 @@ pub(crate) struct TrustArgs {
     verify_command: Option<String>,
 }
 
-/// Checks lists of files.
-#[derive(Debug)]
-pub(crate) struct Trust {
-    certificates: Vec<Certificate>,
-    command: Option<String>,
-}
-
-/// What a folder's signatures say.
-#[derive(Debug)]
-pub(crate) struct Signed {
-    pub(crate) files: usize,
-    pub(crate) subjects: Vec<String>,
-}
-
 impl TrustArgs {
     /// None: no signature is demanded.
     pub(crate) fn load(&self) -> Result<Option<Trust>, Failure> {
-        let certificates: Vec<_> =
-            self.signers.iter().map(|path| Certificate::read(path)).collect::<Result<_, _>>()?;
-        if certificates.iter().any(Certificate::is_sm2) {
-            return Err(Failure::input(
-                "--signer: tercet cannot check SM2; --verify-command lets OpenSSL do it",
-            ));
+        if let Some(command) = self.verify_command.clone() {
+            return Ok(Some(Trust::external(Box::new(move |text, signature| {
+                Ok(run(&command, text, Some(signature))?.is_some())
+            }))));
         }
-        let command = self.verify_command.clone();
-        Ok((command.is_some() || !certificates.is_empty()).then_some(Trust { certificates, command }))
+        Ok((!self.signers.is_empty()).then(|| Trust::in_certificates(&self.signers)).transpose()?)
     }
 }
 
-fn wrong(path: &Path, why: impl std::fmt::Display) -> Failure {
-    Failure::new(Exit::Verification, format!("{}: {why}", printable(&path.to_string_lossy())))
+/// What a shell command prints for a text on its standard input. None: it has failed, and has said why on standard error.
+fn run(command: &str, text: &[u8], signature: Option<&Path>) -> Result<Option<Vec<u8>>, SigningError> {
+    let failed = |error| SigningError::Io { path: SHELL.into(), error };
+    let mut shell = Command::new(SHELL);
+    shell.arg("-c").arg(command).stdin(Stdio::piped()).stdout(Stdio::piped());
+    shell.envs(signature.map(|path| ("TERCET_SIGNATURE", path)));
+    let mut child = shell.spawn().map_err(failed)?;
+    let (input, mut written) = (child.stdin.take(), None);
+    let output = std::thread::scope(|scope| {
+        scope.spawn(|| written = input.map(|mut input| input.write_all(text)));
+        child.wait_with_output()
+    });
+    let output = output.map_err(failed)?;
+    Ok((output.status.success() && matches!(written, Some(Ok(())))).then_some(output.stdout))
 }
 
-impl Trust {
-    /// The subject of a list that is signed, and its hashes by file.
-    fn list(&self, lists: &Path, name: &str) -> Result<(String, BTreeMap<String, String>), Failure> {
-        let [list, signature] = [LIST, SIGNATURE].map(|ending| lists.join(format!("{name}{ending}")));
-        let read = |path: &Path, limit| input::read(path, limit).map_err(|error| wrong(path, error));
-        let (text, bytes) = (read(&list, input::LARGE)?, read(&signature, input::SMALL)?);
-        let is_signed = match &self.command {
-            Some(command) => run(command, &text, Some(&signature))?.is_some(),
-            None => self.certificates.iter().any(|it| is_signed_by(&it.der, &text, &bytes)),
-        };
-        if !is_signed {
-            return Err(wrong(&list, "the signer has not signed it: it is changed, or somebody else's"));
-        }
-        let parse = || {
-            let mut lines = str::from_utf8(&text).ok()?.strip_prefix(LABEL)?.lines();
-            let subject = lines.next()?.to_owned();
-            let hashes = lines
-                .map(|line| line.split_once("  ").map(|(hash, file)| (file.to_owned(), hash.to_owned())));
-            Some((subject, hashes.collect::<Option<_>>()?))
-        };
-        parse().ok_or_else(|| wrong(&list, "it is no list of signed files"))
-    }
-
-    /// Checks that the lists with these names have just the `files` of `dir`, as they are.
-    fn check(
-        &self,
-        lists: &Path,
-        names: &[&str],
-        dir: &Path,
-        files: &BTreeSet<String>,
-    ) -> Result<Signed, Failure> {
-        let (mut unsigned, mut subjects) = (files.clone(), Vec::new());
-        for name in names {
-            let (subject, hashes) = self.list(lists, name)?;
-            subjects.push(subject);
-            for (file, hash) in hashes {
-                let path = dir.join(&file);
-                if !files.contains(&file) {
-                    return Err(wrong(&path, "it is missing"));
-                } else if hash_of(&path)? != hash {
-                    return Err(wrong(&path, "it is not the file that was signed"));
-                }
-                unsigned.remove(&file);
+impl From<SigningError> for Failure {
+    fn from(error: SigningError) -> Self {
+        match error {
+            SigningError::Io { .. } => Self::failed(error.to_string()),
+            SigningError::Unusable { .. } | SigningError::OtherKey => Self::input(error.to_string()),
+            SigningError::Key(why) => Self::input(format!("--sign: {why}")),
+            SigningError::NoSignature => Self::failed(
+                "--sign-command has given no signature; the same command again signs what is missing",
+            ),
+            SigningError::Sm2 => {
+                Self::input("--signer: tercet cannot check SM2; --verify-command lets OpenSSL do it")
             }
+            SigningError::Wrong { .. } => Self::new(Exit::Verification, error.to_string()),
         }
-        match unsigned.first() {
-            Some(file) => Err(wrong(&dir.join(file), "it is not signed")),
-            None if files.is_empty() => Err(wrong(dir, "it has no signed file")),
-            None => Ok(Signed { files: files.len(), subjects }),
-        }
-    }
-
-    /// Checks what [`Signer::sign_folder`] has written elsewhere.
-    pub(crate) fn check_listed(
-        &self,
-        lists: &Path,
-        dir: &Path,
-        files: &BTreeSet<String>,
-    ) -> Result<Signed, Failure> {
-        self.check(lists, &[FOLDER], dir, files)
-    }
-
-    /// Checks a folder that has its lists in it.
-    pub(crate) fn check_folder(&self, dir: &Path) -> Result<Signed, Failure> {
-        let mut files = BTreeSet::new();
-        for found in
-            fs::read_dir(dir).map_err(|error| Failure::input(format!("{}: {error}", dir.display())))?
-        {
-            let found = found.map_err(at(dir))?;
-            if !found.file_type().map_err(at(dir))?.is_file() {
-                return Err(wrong(
-                    &found.path(),
-                    "it is no plain file; name a pack, or the signed folder of one bank",
-                ));
-            }
-            files.insert(found.file_name().to_string_lossy().into_owned());
-        }
-        let names: Vec<String> =
-            files.iter().filter_map(|file| file.strip_suffix(LIST).map(str::to_owned)).collect();
-        for name in &names {
-            [LIST, SIGNATURE, CERTIFICATES]
-                .iter()
-                .for_each(|ending| _ = files.remove(&format!("{name}{ending}")));
-        }
-        self.check(dir, &names.iter().map(String::as_str).collect::<Vec<_>>(), dir, &files)
     }
 }

@@ -1,38 +1,20 @@
 //! `tercet statement`: an account's booked postings between two business dates, as a table, CSV, camt.053 or JSON.
-//!
-//! The CSV, here and in a pack, has one header and these columns. Amounts are decimals with a point and the currency's digits.
-//!
-//! ```text
-//! type,account,currency,date,seq,time,session,kind,side,amount,balance,counterparty,end_to_end_id,transaction_id,uetr,key
-//! ```
-//!
-//! `type` is `opening`, `entry` or `closing`. Each account and currency has an `opening` row, its `entry` rows and a `closing` row. The first
-//! and the last have only `type`, `account`, `currency`, `date` (the period's first and last) and `balance`. `date` is the business date in
-//! which a posting is booked. `side` is `DEBIT` or `CREDIT`, `amount` is positive, and `balance` (credits - debits) may be negative.
-
-pub(crate) mod files;
 
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, ValueEnum};
 use tercet_clearing::Notice;
+use tercet_clearing::statement::{Section, camt, clearing_house, csv, first_unread_hold, lines_of, load};
+use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::camt::Account;
-use tercet_iso20022::write::camt053::{self, Balance};
+use tercet_iso20022::write::camt053::Balance;
 use tercet_iso20022::write::xml::Heading;
-use tercet_iso20022::write::{WriteError, derived_id};
-use tercet_proto::client::{Client, ClientError, Progress, Statement};
-use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
-use tercet_proto::text::quote;
+use tercet_proto::client::Statement;
 use tercet_proto::v1;
-use tercet_proto::v1::Consistency;
 use tercet_proto::v1::posting::Side;
 
-use self::files::{Section, StatementCsv, clearing_house};
-use crate::common::books::digits_of;
-use crate::common::books::{minor_units, never_posted};
+use crate::common::books::minor_units;
 use crate::common::connect::EndpointArgs;
-use crate::common::counterparties::{self, banks_with_fees, is_missing};
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{
     check_period, describe_period, json_array, json_of, progress, unread_holds, write_out,
@@ -135,12 +117,8 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
         page_size: args.page_size.unwrap_or(0),
         ..Default::default()
     };
-    let mut statement = fetch(&client, request.clone(), &progress(args.json)).await?;
-    let journal = client.get_journal(&request.journal, Consistency::Linearizable).await?;
-    if statement.balances.is_empty() {
-        statement.balances = zero_balances(&client, &journal, &request).await?;
-    }
-    let has_added_counterparties = add_counterparties(&client, &journal.name, &mut statement.lines).await?;
+    let loaded = load(&client, &request, &progress(args.json)).await?;
+    let statement = &loaded.statement;
     let period = &statement.period;
     if !period.frozen {
         let (last, seq) = (printable(&period.to_date), period.as_of_seq);
@@ -151,12 +129,10 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
             ),
         );
     }
-    let sections: Result<Vec<_>, _> =
-        statement.balances.iter().map(|row| section(row, period, &journal)).collect();
-    let sections = sections?;
+    let sections = loaded.sections()?;
     let text = match format {
-        Format::Table => tables(&statement, &sections)?,
-        Format::Csv => text_of(csv(&statement, &sections))?,
+        Format::Table => tables(statement, &sections)?,
+        Format::Csv => text_of(csv(statement, &sections))?,
         Format::Json => {
             let (period, balances) =
                 (json_of(period, "Period")?, json_array(&statement.balances, "DayBalance")?);
@@ -164,153 +140,25 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
             format!(r#"{{"period":{period},"balances":{balances},"lines":{lines}}}"#)
         }
         Format::Camt053 => {
-            // Equal statements have the same id.
-            let last_seq = statement.lines.iter().map(|line| line.seq).max().unwrap_or(0).to_string();
-            let chain = tercet_proto::canonical::sha256(&journal.creation_record);
-            let mut parts = vec![chain.as_slice()];
-            let texts = [&request.account, &request.currency, &period.from_date, &period.to_date, &last_seq];
-            parts.extend(texts.map(String::as_bytes));
-            if statement.lines.iter().any(|line| line.hold_unread) {
-                parts.push(b"without the references of some holds");
-            }
-            if has_added_counterparties {
-                parts.push(b"with the counterparties of entries with fees");
-            }
             let owner = sections.iter().map(|section| section.account.owner).find(|owner| !owner.is_empty());
             let heading = Heading {
-                id: &derived_id(&parts),
+                id: &loaded.message_id(&request),
                 created_us: tercet_base::clock::now_s().saturating_mul(1_000_000),
-                from: &clearing_house(&client, &journal.name, u64::MAX).await?,
+                from: &clearing_house(&client, &loaded.journal.name, u64::MAX).await?,
                 to: owner.unwrap_or(&request.account),
                 envelope: args.envelope,
             };
-            text_of(camt(&statement, &sections, &heading))?
+            text_of(camt(statement, &sections, &heading))?
         }
     };
     write_out(args.out.as_deref(), &text)?;
-    unread_holds(&statement.lines).map_or(Ok(()), |why| Err(Failure::new(Exit::InPart, why)))
-}
-
-/// Names the payer or payee of the lines whose entries have a fee. Returns whether any line has changed.
-async fn add_counterparties(
-    client: &Client,
-    journal: &str,
-    lines: &mut [v1::StatementLine],
-) -> Result<bool, ClientError> {
-    let incomplete = Vec::from_iter(lines.iter_mut().filter(|line| is_missing(line)));
-    let count = incomplete.len();
-    if count > 0
-        && let Some(banks) = banks_with_fees(client, journal).await?
-    {
-        counterparties::complete(client, journal, &banks, incomplete).await?;
-    }
-    Ok(lines.iter().filter(|line| is_missing(line)).count() < count)
-}
-
-/// All pages of a statement. They show the journal as of one seq.
-async fn fetch(
-    client: &Client,
-    mut request: v1::GetStatementRequest,
-    progress: Progress<'_>,
-) -> Result<Statement, ClientError> {
-    let mut page = client.statement_page(&request, progress).await?;
-    let (period, mut lines) = (page.period.unwrap_or_default(), page.lines);
-    while !page.next_page_token.is_empty() {
-        request.page_token = page.next_page_token;
-        page = client.statement_page(&request, progress).await?;
-        lines.extend(page.lines);
-    }
-    Ok(Statement { period, balances: page.closing, lines })
-}
-
-/// The balances of an account without a balance or a movement. They must not hide a misspelt name or currency.
-async fn zero_balances(
-    client: &Client,
-    journal: &v1::Journal,
-    request: &v1::GetStatementRequest,
-) -> Result<Vec<v1::DayBalance>, Failure> {
-    let v1::GetStatementRequest { account, currency, .. } = request;
-    let codes = journal.currencies.iter().map(|known| &known.code);
-    let codes: Vec<&String> = codes.filter(|code| currency.is_empty() || *code == currency).collect();
-    if codes.is_empty() {
-        let why = format!("{} is not a currency of the journal", quote(currency));
-        return Err(Failure::refused(
-            Refusal::new(Reason::CurrencyUnknown, "currency", why).with("currency", currency),
-        ));
-    }
-    let rule = match client.account(&journal.name, account).await {
-        Ok(declared) => declared.rule.unwrap_or_default(),
-        Err(error) if error.refusal().is_some() && journal.accounts() != v1::AccountsRule::Declared => {
-            if client.balances(&journal.name, Some(account)).await?.is_empty() {
-                return Err(never_posted(account));
-            }
-            v1::AccountRule::default()
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let has_owner =
-        rule.role() == v1::account_rule::Role::Position && journal.days() == v1::DaysRule::Sessions;
-    let zero = |code: &String| v1::DayBalance {
-        account: account.clone(),
-        currency: code.clone(),
-        participant: if has_owner { rule.participant.clone() } else { String::new() },
-        opening: "0".into(),
-        debits: "0".into(),
-        credits: "0".into(),
-        closing: "0".into(),
-    };
-    Ok(codes.into_iter().map(zero).collect())
-}
-
-fn section<'a>(
-    row: &'a v1::DayBalance,
-    period: &'a v1::Period,
-    journal: &v1::Journal,
-) -> Result<Section<'a>, Failure> {
-    let digits = digits_of(journal, &row.currency);
-    Ok(Section {
-        account: Account { name: &row.account, owner: &row.participant, currency: &row.currency, digits },
-        opening: Balance { date: &period.from_date, amount: minor_units(&row.opening)? },
-        closing: Balance { date: &period.to_date, amount: minor_units(&row.closing)? },
-    })
-}
-
-fn lines_of<'a>(
-    statement: &'a Statement,
-    section: &Section<'a>,
-) -> impl Iterator<Item = &'a v1::StatementLine> {
-    statement.lines.iter().filter(|line| line.currency == section.account.currency)
+    first_unread_hold(&statement.lines)
+        .map_or(Ok(()), |seq| Err(Failure::new(Exit::InPart, unread_holds(seq))))
 }
 
 fn text_of(written: Result<Vec<u8>, WriteError>) -> Result<String, Failure> {
     let bytes = written.map_err(|error| Failure::failed(printable(&error.to_string())))?;
     String::from_utf8(bytes).map_err(|error| Failure::failed(error.to_string()))
-}
-
-fn csv(statement: &Statement, sections: &[Section<'_>]) -> Result<Vec<u8>, WriteError> {
-    let mut csv = StatementCsv::new(Vec::new())?;
-    for section in sections {
-        csv.opening(section)?;
-        lines_of(statement, section).try_for_each(|line| csv.line(section, line))?;
-        csv.closing(section)?;
-    }
-    Ok(csv.finish()?)
-}
-
-fn camt(
-    statement: &Statement,
-    sections: &[Section<'_>],
-    heading: &Heading<'_>,
-) -> Result<Vec<u8>, WriteError> {
-    let mut out = Vec::new();
-    camt053::begin(&mut out, heading)?;
-    for section in sections {
-        let mut stmt = section.begin_stmt(&mut out, heading)?;
-        lines_of(statement, section).try_for_each(|line| stmt.line(&mut out, line))?;
-        stmt.end(&mut out)?;
-    }
-    camt053::end(&mut out, heading)?;
-    Ok(out)
 }
 
 fn tables(statement: &Statement, sections: &[Section<'_>]) -> Result<String, Failure> {

@@ -1,5 +1,6 @@
 //! The command line as the host of `tercet_clearing`: warnings and progress go to standard error.
 
+use tercet_clearing::pack::Stage;
 use tercet_clearing::{Context, Host, Progress, Work};
 use tercet_proto::client::Client;
 use tercet_proto::refusal::Refusal;
@@ -39,4 +40,12 @@ impl Host for Terminal {
 
 pub(super) fn context(client: &Client) -> Context<'_> {
     Context { journals: client, host: &Terminal }
+}
+
+pub(super) fn show_pack_progress(stage: Stage) -> Progress {
+    let bar = match stage {
+        Stage::Entries(count) => progress_bar(count, "entries"),
+        Stage::Statements(count) => progress_bar(count, "statements"),
+    };
+    Box::new(move |steps| bar.inc(steps))
 }

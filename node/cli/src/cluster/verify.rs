@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_clearing::day::day_of;
 use tercet_clearing::overrides::Doubt;
 use tercet_proto::canonical::{DayRow, Hash, merkle, sha256};
 use tercet_proto::client::Client;
@@ -23,7 +24,7 @@ use crate::common::anyway::AnywayArgs;
 use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{day_of, parse_hash, progress};
+use crate::common::frozen::{parse_hash, progress};
 use crate::common::output::{hex, print, printable};
 use crate::common::replicas::chain::Recomputed;
 use crate::common::replicas::{Finding, Scope, entry_at, is_damage, to_value, verify_each};

@@ -8,13 +8,8 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::{self, Consistency};
 pub(crate) use tercet_recovery::control::open_late_session;
 
-use crate::common::exit::{Exit, Failure};
+use crate::common::exit::Failure;
 use crate::common::output::warn_if_odd;
-
-/// The refusal of an account that is neither declared nor has a posting, so that its name may be misspelt.
-pub(crate) fn never_posted(account: &str) -> Failure {
-    Failure::new(Exit::Refused, format!("nothing was ever posted to an account {}", quote(account)))
-}
 
 /// Names one entry on the command line.
 #[derive(Debug, Args)]

@@ -1,23 +1,19 @@
 //! What the verbs that read day files share: the progress of a node that builds one, day hashes, periods, and `--out`.
-//!
-//! Invariant: a day hash that is shown is computed here from the record, and written in hexadecimal, as `sha256sum` writes it.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use prost::Message;
-use serde::Serialize;
 use serde_json::json;
 use tercet_iso20022::write::file::write_file;
-use tercet_proto::canonical::{DayRecord, Hash};
+use tercet_proto::canonical::Hash;
 use tercet_proto::json::to_json;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_replica::data_dir::unhex;
 
 use crate::common::exit::Failure;
-use crate::common::output::{hex, notice, print, printable};
+use crate::common::output::{notice, print, printable};
 
 /// The least time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -42,12 +38,11 @@ pub(crate) fn progress(is_json: bool) -> impl Fn(&Refusal) + Sync {
     }
 }
 
-/// Says which POSTs of a statement lack the references of their holds. None: none does.
-pub(crate) fn unread_holds<'a>(lines: impl IntoIterator<Item = &'a v1::StatementLine>) -> Option<String> {
-    lines.into_iter().find(|line| line.hold_unread).map(|first| format!(
-        "from seq {} on, POSTs may lack the references of their holds, which are offloaded and cannot be read; the amounts are complete. See `tercet archive show`, and try again when a store is back",
-        first.seq
-    ))
+/// Says that the POSTs of a statement from this seq on lack the references of their holds.
+pub(crate) fn unread_holds(first_seq: u64) -> String {
+    format!(
+        "from seq {first_seq} on, POSTs may lack the references of their holds, which are offloaded and cannot be read; the amounts are complete. See `tercet archive show`, and try again when a store is back"
+    )
 }
 
 /// How much of a date the node has read.
@@ -60,60 +55,8 @@ fn percent_read(refusal: &Refusal) -> Option<u64> {
 
 /// Parses a hash in hexadecimal.
 pub(crate) fn parse_hash(text: &str) -> Result<Hash, String> {
-    let bytes = unhex(text.trim()).and_then(|bytes| bytes.try_into().ok());
-    bytes.ok_or_else(|| "it is not 64 hexadecimal digits, as `tercet day seal` prints them".into())
-}
-
-/// The day of an answer, with its record.
-///
-/// # Errors
-/// The cluster sent no valid record.
-pub(crate) fn day_of(answer: &v1::GetDayResponse) -> Result<(v1::Day, DayRecord), Failure> {
-    let day = answer.day.clone().unwrap_or_default();
-    let record = DayRecord::parse(&day.record);
-    Ok((day, record.map_err(|error| Failure::failed(format!("the cluster sent a faulty {error}")))?))
-}
-
-/// A day record as JSON.
-#[derive(Debug, Serialize)]
-pub(crate) struct RecordFields {
-    date: String,
-    day_hash: String,
-    previous_day_hash: String,
-    journal_hash: String,
-    sessions: Vec<u32>,
-    booked: u64,
-    refused: u64,
-    rows: u64,
-    entries_root: String,
-    balances_root: String,
-    first_seq: u64,
-    cutoff_seq: u64,
-    frozen_seq: u64,
-    chain_before: String,
-    chain_after: String,
-}
-
-impl From<&DayRecord> for RecordFields {
-    fn from(record: &DayRecord) -> Self {
-        Self {
-            date: record.date.to_string(),
-            day_hash: hex(&record.hash()),
-            previous_day_hash: hex(&record.previous_day_hash),
-            journal_hash: hex(&record.journal_hash),
-            sessions: record.sessions.clone(),
-            booked: record.booked,
-            refused: record.refused,
-            rows: record.rows,
-            entries_root: hex(&record.entries_root),
-            balances_root: hex(&record.balances_root),
-            first_seq: record.first_seq,
-            cutoff_seq: record.cutoff_seq,
-            frozen_seq: record.frozen_seq,
-            chain_before: hex(&record.chain_before),
-            chain_after: hex(&record.chain_after),
-        }
-    }
+    tercet_clearing::day::parse_hash(text)
+        .ok_or_else(|| "it is not 64 hexadecimal digits, as `tercet day seal` prints them".into())
 }
 
 /// The protobuf JSON of a message of `tercet.v1`.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
+use tercet_clearing::counterparties::{banks_for, parties};
 use tercet_clearing::holds::{booked_as, fate_of, linked_key, linking_to};
 use tercet_clearing::participants::Banks;
 use tercet_ledger::payment::Purpose;
@@ -22,7 +23,6 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 
 use crate::common::connect::EndpointArgs;
-use crate::common::counterparties::{banks_for, parties};
 use crate::common::exit::Failure;
 use crate::common::frozen::{check_period, describe_period, json_array, json_of, progress};
 use crate::common::once::{self, is_refused_as, parse_date};

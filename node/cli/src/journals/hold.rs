@@ -5,6 +5,7 @@
 
 use clap::{Args, Subcommand};
 use tercet_clearing::Notice;
+use tercet_clearing::counterparties::banks_for;
 use tercet_clearing::holds::{HoldHistory, booked_as, fate_of};
 use tercet_clearing::overrides::{Doubt, Finding};
 use tercet_proto::client::Client;
@@ -21,7 +22,6 @@ use tercet_proto::v1::{Consistency, Link};
 use crate::common::anyway::AnywayArgs;
 use crate::common::books::digits_of;
 use crate::common::connect::EndpointArgs;
-use crate::common::counterparties::banks_for;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{json_array, json_of};
 use crate::common::listing::{print_json, print_table};

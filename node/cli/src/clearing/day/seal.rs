@@ -9,6 +9,13 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use tercet_clearing::Notice;
+use tercet_clearing::day::day_of;
+use tercet_clearing::ends::close_entry;
+use tercet_clearing::geo::{Reach, WITHOUT_REMOTE_SITE, append_geo};
+use tercet_clearing::overrides::{Doubt, Finding, Overrides};
+use tercet_ledger::doubts::Ending;
+use tercet_ledger::records::PACK_WITH_SEQS;
 use tercet_proto::canonical::{BusinessDate, DayRecord, SealView};
 use tercet_proto::client::{Client, ClientError, Progress};
 use tercet_proto::reason::Reason;
@@ -23,15 +30,9 @@ use super::doubts::{self, CareArgs, Outlook};
 use super::{ending, open_late_session};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{day_of, progress};
+use crate::common::frozen::progress;
 use crate::common::once::{self, append, append_named, is_refused_as, parse_date};
 use crate::common::output::{counted, hex, notify, print};
-use tercet_clearing::Notice;
-use tercet_clearing::ends::close_entry;
-use tercet_clearing::geo::{Reach, WITHOUT_REMOTE_SITE, append_geo};
-use tercet_clearing::overrides::{Doubt, Finding, Overrides};
-use tercet_ledger::doubts::Ending;
-use tercet_ledger::records::PACK_WITH_SEQS;
 
 /// How long the remaining nodes may take once a majority agrees, in seconds.
 const DEFAULT_WAIT: u64 = 10;

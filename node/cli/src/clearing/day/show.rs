@@ -2,6 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
+use tercet_clearing::day::{RecordFields, day_of};
 use tercet_proto::canonical::DayRecord;
 use tercet_proto::v1;
 
@@ -10,7 +11,7 @@ use crate::common::books::digits_of;
 use crate::common::books::minor_units;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::frozen::{RecordFields, day_of, progress};
+use crate::common::frozen::progress;
 use crate::common::once::parse_date;
 use crate::common::output::{Column, hex, print, printable, table, utc};
 use crate::money::{format_amount, format_count};

@@ -1,24 +1,18 @@
-//! `tercet pack verify`: checks a pack and inclusion proofs, offline.
-//!
-//! Invariant: every byte of every file is either hashed into the day hash or compared with what is written again, and no other file is there.
+//! `tercet pack verify`: checks a pack, inclusion proofs or a signed folder, offline.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
 use tercet_base::input;
 use tercet_clearing::Notice;
+use tercet_clearing::inclusion::Proof;
+use tercet_clearing::pack::{self, Day};
+use tercet_clearing::signing::Trust;
 use tercet_proto::canonical::{CurrencySpec, Hash};
 
-use super::derived::{derive, folders};
-use super::folder::list;
-use super::format::{BALANCES, HOLDS, POSITIONS, PackError, RECORD, ROWS, SOURCES, SUMMARY, ensure};
-use super::output::Mode;
-use super::signed;
-use super::sources::Day;
-use crate::clearing::inclusion::Proof;
-use crate::clearing::signing::{Trust, TrustArgs};
+use crate::clearing::signing::TrustArgs;
+use crate::clearing::terminal::show_pack_progress;
 use crate::common::exit::Failure;
 use crate::common::frozen::{json_of, parse_hash};
 use crate::common::output::{counted, hex, notify, print, printable};
@@ -60,70 +54,18 @@ pub(crate) struct VerifyArgs {
     json: bool,
 }
 
-/// Checks everything in a pack.
-pub(super) fn check(dir: &Path) -> Result<Day, PackError> {
-    let found = list(dir)?;
-    let day = Day::read(dir)?;
-    for code in &day.unproven_digits {
-        let is_iso = |iso: CurrencySpec| day.labels.currencies.get(code) == Some(&iso.digits.into());
-        ensure(
-            CurrencySpec::of_iso(code).is_none_or(is_iso),
-            SUMMARY,
-            &format!("{code} has other digits in ISO 4217"),
-        )?;
-    }
-    let folders = folders(&day);
-    let mut due: BTreeSet<String> = folders.iter().flat_map(|folder| folder.files()).collect();
-    due.extend(SOURCES.iter().chain(&[BALANCES, POSITIONS]).map(|name| (*name).to_owned()));
-    due.extend(day.holds.as_ref().map(|_| HOLDS.to_owned()));
-    if let Some(name) = found.symmetric_difference(&due).next() {
-        let why = if due.contains(name) { "it is missing" } else { "it is no part of this pack" };
-        return Err(PackError::wrong(name, why));
-    }
-    derive(dir, &day, &folders, Mode::Compare)?;
-    Ok(day)
-}
-
-/// Checks that a day goes on where another one has ended.
-pub(super) fn check_follows(day: &Day, previous: &Day) -> Result<(), PackError> {
-    let (record, before) = (&day.record, &previous.record);
-    let follows = record.previous_day_hash == before.hash()
-        && record.journal_hash == before.journal_hash
-        && record.first_seq == before.cutoff_seq + 1;
-    ensure(
-        follows,
-        RECORD,
-        &format!("it does not follow the day hash of the previous pack, of {}", before.date),
-    )?;
-    let closings = previous.rows.iter().map(|row| (&row.account, row.currency, row.closing()));
-    let openings = day.rows.iter().map(|row| (&row.account, row.currency, row.opening));
-    let is_same =
-        closings.filter(|(.., amount)| *amount != 0).eq(openings.filter(|(.., amount)| *amount != 0));
-    ensure(is_same, ROWS, "its opening balances are not the closing balances of the previous pack")?;
-    let has_same_digits =
-        |(code, digits)| previous.labels.currencies.get(code).is_none_or(|other| other == digits);
-    ensure(
-        day.labels.currencies.iter().all(has_same_digits),
-        SUMMARY,
-        "a currency has other digits in the previous pack",
-    )
-}
-
 fn check_folder(dir: &Path) -> Result<Day, Failure> {
     if !dir.is_dir() {
         return Err(Failure::input(format!("{} is not a folder", dir.display())));
     }
-    check(dir).map_err(|error| Failure::from(error).while_doing(format!("the pack in {}", dir.display())))
+    pack::check(dir, show_pack_progress)
+        .map_err(|error| Failure::from(error).while_doing(format!("the pack in {}", dir.display())))
 }
 
 /// Checks a proof of the day with this hash. Returns it, with its entry as protobuf JSON.
 fn check_proof(path: &Path, day_hash: &Hash) -> Result<(Proof, String), Failure> {
-    let name = path.display().to_string();
     let bytes = input::read(path, input::MEDIUM).map_err(|error| Failure::unreadable(path, &error))?;
-    let proof: Proof = serde_json::from_slice(&bytes).map_err(|error| PackError::wrong(&name, error))?;
-    let entry = proof.check().map_err(|fault| PackError::wrong(&name, fault))?;
-    let other = format!("it is of {} with day hash {}, not {}", proof.date, proof.day_hash, hex(day_hash));
-    ensure(proof.day_hash == hex(day_hash), &name, &other)?;
+    let (proof, entry) = pack::check_proof(&path.display().to_string(), &bytes, day_hash)?;
     Ok((proof, json_of(&entry, "Entry")?))
 }
 
@@ -136,16 +78,7 @@ fn verify_signed(dir: &Path, trust: &Trust, args: &VerifyArgs) -> Result<(), Fai
         )));
     }
     let signed = trust.check_folder(dir)?;
-    let wanted = [
-        args.journal.as_ref().map(|name| format!("journal {name}")),
-        args.expect.map(|hash| format!("day hash {}", hex(&hash))),
-    ];
-    for (part, subject) in
-        wanted.iter().flatten().flat_map(|part| signed.subjects.iter().map(move |it| (part, it)))
-    {
-        let why = format!("it is signed as \"{}\", without the {part}", printable(subject));
-        ensure(subject.split(", ").take(3).any(|it| it == part), &dir.display().to_string(), &why)?;
-    }
+    pack::check_subjects(dir, &signed, args.journal.as_deref(), args.expect)?;
     if args.json {
         return print(
             &json!({ "result": "ok", "signed": true, "files": signed.files, "subjects": signed.subjects })
@@ -163,8 +96,7 @@ fn verify_signed(dir: &Path, trust: &Trust, args: &VerifyArgs) -> Result<(), Fai
 /// Exit code 5 if anything is not what it must be, and else 2 if there is neither a day hash nor a signer to compare with.
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let trust = args.trust.load()?;
-    if let Some((dir, trust)) =
-        args.dir.as_deref().zip(trust.as_ref()).filter(|(dir, _)| !dir.join(RECORD).exists())
+    if let Some((dir, trust)) = args.dir.as_deref().zip(trust.as_ref()).filter(|(dir, _)| !pack::is_pack(dir))
     {
         return verify_signed(dir, trust, args);
     }
@@ -174,12 +106,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let mut lines = Vec::new();
     if let Some(day) = &day {
         let Day { record, journal, seal, .. } = day;
-        if let Some(expected) = args.expect.filter(|expected| *expected != day_hash) {
-            let why = format!("the day hash is {}, not {}", hex(&day_hash), hex(&expected));
-            return Err(PackError::wrong(RECORD, why).into());
-        }
-        let is_named = args.journal.as_ref().is_none_or(|name| name == journal);
-        ensure(is_named, RECORD, &format!("it is of the journal {journal}"))?;
+        pack::check_expected(day, args.expect, args.journal.as_deref())?;
         let (entries, rows) = (record.booked + record.refused, record.rows);
         let sizes = [counted(entries, "entry", "entries"), counted(rows, "balance", "balances")].join(", ");
         lines.push(format!("ok: {} of {journal}: {sizes}\nday hash {}", record.date, hex(&day_hash)));
@@ -188,12 +115,12 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         (value["entries"], value["rows"]) = (json!(entries), json!(rows));
         value["seal"] = json!({ "seq": seal.seq, "time": seal.time, "chain_hash": seal.chain_hash });
         if let Some((dir, trust)) = args.dir.as_deref().zip(trust.as_ref()) {
-            signed::check(dir, trust)?;
+            pack::check_signatures(dir, trust)?;
             lines.push("ok: every file is signed".to_owned());
             value["signed"] = true.into();
         }
         if let Some(previous) = args.previous.as_deref().map(check_folder).transpose()? {
-            check_follows(day, &previous)?;
+            pack::check_follows(day, &previous)?;
             lines.push(format!("ok: it opens with the closing balances of {}", previous.record.date));
             value["previous_date"] = json!(previous.record.date.to_string());
         }

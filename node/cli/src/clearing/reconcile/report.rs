@@ -1,17 +1,13 @@
-//! A comparison for people and as JSON.
+//! A comparison for people.
 
-use serde_json::{Value, json};
-use tercet_iso20022::message::Direction;
-use tercet_iso20022::write::decimal;
-use tercet_proto::canonical::CurrencySpec;
+use tercet_clearing::reconcile::{
+    ComparedBalance, Comparison, Difference, Item, Kind, Mismatch, Reason, Subject, money,
+};
+use tercet_proto::text::quote;
 use tercet_proto::v1;
 
-use super::compare::{ComparedBalance, Comparison, Difference};
-use super::item::Kind;
-use super::item::{Edge, Item, Mismatch};
 use crate::common::frozen::describe_period;
 use crate::common::output::{Column, counted, printable, table};
-use crate::money::format_amount;
 
 const fn words(kind: Kind) -> &'static str {
     match kind {
@@ -30,24 +26,6 @@ const fn words(kind: Kind) -> &'static str {
         Kind::OpeningBalance => "opening balance",
         Kind::ClosingBalance => "closing balance",
     }
-}
-
-const fn kind_of(balance: &ComparedBalance) -> Kind {
-    match balance.stated.edge {
-        Edge::Opening => Kind::OpeningBalance,
-        Edge::Closing => Kind::ClosingBalance,
-    }
-}
-
-const fn side(item: &Item) -> &'static str {
-    match item.direction {
-        Direction::Debit => "DEBIT",
-        Direction::Credit => "CREDIT",
-    }
-}
-
-pub(super) fn money(amount: i128, currency: CurrencySpec) -> String {
-    format!("{} {}", format_amount(amount, currency.digits.into()), currency.code_text())
 }
 
 /// The references of a difference, by which its owner finds it. Without any, the key or the place.
@@ -78,7 +56,7 @@ pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) 
                 format!("{place} {}: {}{date}", item.at, money(amount, item.currency))
             })
         };
-        let side = one.file.or(one.journal).map_or("", side);
+        let side = one.file.or(one.journal).map_or("", Item::side);
         let (mut file, mut journal) = (shown(one.file, "line"), shown(one.journal, "seq"));
         if let Some(values) = one.values {
             file += &format!(", {} {}", values.name, values.file);
@@ -94,7 +72,7 @@ pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) 
     let of_balance = |one: &ComparedBalance| {
         let shown = |amount| format!("{} on {}", money(amount, one.stated.currency), one.stated.date);
         let in_file = format!("line {}: {}", one.stated.line, shown(one.stated.amount));
-        vec![words(kind_of(one)).into(), String::new(), in_file, shown(one.journal), String::new()]
+        vec![words(one.kind()).into(), String::new(), in_file, shown(one.journal), String::new()]
     };
     let balances = result.balances.iter().filter(|one| one.is_difference).map(of_balance);
     let mismatches = result.mismatches.iter().map(of_mismatch);
@@ -130,85 +108,53 @@ pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) 
     format!("{}\n\n{summary}", table(&columns, &rows))
 }
 
-fn amount_json(amount: i128, currency: CurrencySpec) -> Value {
-    json!({ "amount": decimal(amount, currency.digits.into()), "minor_units": amount.to_string() })
+const fn why_not_compared(reason: Reason) -> &'static str {
+    match reason {
+        Reason::NotBooked => "of the file, pending or only for information",
+        Reason::OutsideOfFlags => "of the file, outside of --from, --to or --currency",
+        Reason::NotClaimed => "of the journal, of a kind or currency that the file does not claim to list",
+        Reason::OutsideOfPeriod => "outside of the period",
+        Reason::OtherAccount => "it is about another account",
+        Reason::OtherName => "the file calls the account otherwise, but has no other",
+        Reason::OtherSheet => "only one sheet is read",
+        Reason::MissingPages => "the file lacks pages of the statement",
+        Reason::StaleFormulas => "the workbook holds results that may be old",
+        Reason::UnknownBank => "the journal cannot tell which bank has this name",
+        Reason::FurtherBank => "it is a further bank of the chain, which the journal does not keep",
+        Reason::OwnValue => "it differs from the journal's, but a bank may have its own",
+        Reason::NotInJournal => "the journal has none to compare it with",
+        Reason::Unclear => "it does not fit the entries, and may mean something else",
+        Reason::NotRead => "reconcile has no rule for it",
+    }
 }
 
-fn item_json(item: &Item, kind: Kind, place: &str) -> Value {
-    let mut fields = amount_json(item.amount, item.currency);
-    fields[place] = item.at.into();
-    fields["currency"] = item.currency.code_text().into();
-    fields["date"] = item.date.map(|date| date.to_string()).into();
-    let ids = &item.references;
-    for (name, text) in
-        [("uetr", &ids.uetr), ("transaction_id", &ids.transaction_id), ("end_to_end_id", &ids.end_to_end_id)]
-    {
-        fields[name] = text.as_str().into();
-    }
-    if place == "seq" {
-        fields["key"] = item.key.as_str().into();
-    }
-    if kind == Kind::RunningBalance {
-        fields["balance"] = item.balance.map(|balance| decimal(balance, item.currency.digits.into())).into();
-    }
-    fields
-}
-
-fn balance_json(one: &ComparedBalance) -> Value {
-    let (currency, mut file) = (one.stated.currency, amount_json(one.stated.amount, one.stated.currency));
-    file["line"] = one.stated.line.into();
-    json!({
-        "kind": kind_of(one),
-        "currency": currency.code_text(),
-        "date": one.stated.date.to_string(),
-        "file": file,
-        "journal": amount_json(one.journal, currency),
-    })
-}
-
-/// One JSON object.
-pub(super) fn json(result: &Comparison<'_>, account: &str, period: &v1::Period) -> String {
-    let of_item = |one: &Difference<'_>| {
-        let mut fields = json!({
-            "kind": one.kind,
-            "side": one.file.or(one.journal).map(side),
-            "file": one.file.map(|item| item_json(item, one.kind, "line")),
-            "journal": one.journal.map(|item| item_json(item, one.kind, "seq")),
-        });
-        if let Some(values) = one.values {
-            fields["field"] = values.name.into();
-            fields["file"]["value"] = values.file.into();
-            fields["journal"]["value"] = values.journal.into();
+/// What a warning says of a subject that was not compared.
+pub(super) fn sentence(subject: &Subject<'_>) -> String {
+    let why = why_not_compared(subject.reason);
+    match subject.reason {
+        Reason::NotBooked | Reason::OutsideOfFlags | Reason::NotClaimed => {
+            format!("{} {why}", counted(subject.count, "entry", "entries"))
         }
-        fields
-    };
-    let of_mismatch = |one: &&Mismatch| {
-        let file = json!({ "line": one.line, "value": one.stated, "computed": one.found });
-        json!({ "kind": one.kind, "side": null, "field": one.name, "file": file, "journal": null })
-    };
-    let mismatches = result.mismatches.iter().map(of_mismatch);
-    let balances = result.balances.iter().filter(|one| one.is_difference).map(balance_json);
-    let differences: Vec<String> = result
-        .differences
-        .iter()
-        .map(of_item)
-        .chain(mismatches)
-        .chain(balances)
-        .map(|one| one.to_string())
-        .collect();
-    let rest = json!({
-        "account": account,
-        "from_date": period.from_date,
-        "to_date": period.to_date,
-        "frozen": period.frozen,
-        "as_of_seq": period.as_of_seq,
-        "matched": result.matched,
-        "nothing_compared": result.is_vacuous(),
-        "not_compared": result.unchecked.subjects().collect::<Vec<_>>(),
-        "left_out_of_file": result.left_out_of_file,
-        "left_out_of_journal": result.left_out_of_journal,
-        "balances": result.balances.iter().map(balance_json).collect::<Vec<_>>(),
-    });
-    // As values, many differences would take far more memory than as text.
-    format!(r#"{{"differences":[{}],{}"#, differences.join(","), &rest.to_string()[1..])
+        Reason::OutsideOfPeriod => format!("{} {why}", counted(subject.count, "balance", "balances")),
+        _ => {
+            let value = subject.value.map(|value| format!(" {}", quote(value))).unwrap_or_default();
+            let line = subject.line.map(|line| format!(" in line {line}")).unwrap_or_default();
+            let more =
+                if subject.count > 1 { format!(" and {} more", subject.count - 1) } else { String::new() };
+            format!("{}{value}{line}{more}: {why}", printable(subject.what))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_names_what_was_not_compared() {
+        let mut result = Comparison::default();
+        assert!(!text(&result, "A", &v1::Period::default()).contains("not compared"));
+        result.unchecked.add(Reason::NotRead, "fee", 2_u32, "1");
+        assert!(text(&result, "A", &v1::Period::default()).starts_with("not compared: fee\n"));
+    }
 }

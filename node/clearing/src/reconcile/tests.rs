@@ -36,13 +36,13 @@ fn verdict_on(mut books: Books, text: &str, claim: Claim) -> String {
     let read = Parsed::of(text.into(), Options::default()).and_then(|file| file.source(&books.names, &known));
     let mut source = match read {
         Ok(source) => Source { claim, ..source },
-        Err(failure) => return failure.message,
+        Err(error) => return error.to_string(),
     };
     books.items.retain(|item| text.contains(&item.references.transaction_id));
     resolve_banks(&mut source, &mut books);
     let result = compare(&source, &books);
     let json: serde_json::Value =
-        serde_json::from_str(&report::json(&result, "A", &v1::Period::default())).unwrap();
+        serde_json::from_str(&to_json(&result, "A", &v1::Period::default())).unwrap();
     let list = |name: &str, field: &str| {
         json[name]
             .as_array()
@@ -53,10 +53,6 @@ fn verdict_on(mut books: Books, text: &str, claim: Claim) -> String {
             .join(", ")
     };
     let unchecked = list("not_compared", "what");
-    assert_eq!(
-        report::text(&result, "A", &v1::Period::default()).contains("not compared"),
-        !unchecked.is_empty()
-    );
     format!("{}|{unchecked}", list("differences", "kind"))
 }
 

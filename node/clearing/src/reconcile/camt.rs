@@ -10,12 +10,12 @@ use tercet_iso20022::write::xml::account_id;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 
 use super::entry;
+use super::item::FileError;
 use super::item::{Claim, Edge, Item, Source, StatedBalance, shifted, signed, widened};
 use super::item::{at_line, unreadable};
 use super::names::{Names, Party};
 use super::summary::{self, Tally};
 use super::unchecked::{Reason, Unchecked};
-use crate::common::exit::Failure;
 
 /// The elements of a header or a report that tell which file this is, and nothing of the account.
 const IDENTIFYING: [&str; 10] = [
@@ -49,11 +49,11 @@ impl Pages {
 /// The balances at each end of a date, by currency.
 type Balances = BTreeMap<([u8; 3], BusinessDate, Edge), Vec<StatedBalance>>;
 
-pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) -> Result<Source, Failure> {
+pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) -> Result<Source, FileError> {
     let outline = outline(messages).map_err(unreadable)?;
     let values = || outline.reports.iter().map(|report| report.values);
     if outline.reports.is_empty() {
-        return Err(Failure::input("it has no Stmt and no Ntfctn"));
+        return Err(FileError::NoStatement);
     }
     let by_name = values().find(|report| report.name == names.account).map(|report| &*report.account);
     let found: BTreeSet<&str> = values().map(|report| &*report.account).collect();
@@ -153,7 +153,7 @@ fn add_page(pages: &mut Pages, pagination: Option<&Element<'_>>) {
     }
 }
 
-fn add_entries(source: &mut Source, report: &Report<'_>, known: &[CurrencySpec]) -> Result<Tally, Failure> {
+fn add_entries(source: &mut Source, report: &Report<'_>, known: &[CurrencySpec]) -> Result<Tally, FileError> {
     let mut tally = Tally::default();
     for one in report.entries() {
         let (element, transactions) = one.map_err(unreadable)?;
@@ -198,7 +198,7 @@ fn add_balances(
     report: &Report<'_>,
     (from, to): (Option<BusinessDate>, Option<BusinessDate>),
     known: &[CurrencySpec],
-) -> Result<(), Failure> {
+) -> Result<(), FileError> {
     let mut own = Balances::new();
     for balance in &report.values.balances {
         let what = format!("balance {} {}", balance.code, balance.subtype);
@@ -258,7 +258,7 @@ fn date_in(report: &Report<'_>, stated: Option<StatedDate>) -> Option<BusinessDa
 fn stated_period(
     report: &Report<'_>,
     items: &[Item],
-) -> Result<(Option<BusinessDate>, Option<BusinessDate>), Failure> {
+) -> Result<(Option<BusinessDate>, Option<BusinessDate>), FileError> {
     let values = report.values;
     // One end of the period, by `FrToDt` and by its balance. Either does without the other.
     let dates = |end: Option<StatedDate>, edge| {
@@ -284,7 +284,7 @@ fn stated_balance(
     edge: Edge,
     date: Option<BusinessDate>,
     known: &[CurrencySpec],
-) -> Result<StatedBalance, Failure> {
+) -> Result<StatedBalance, FileError> {
     let wrong = |what: &str| at_line(balance.line, &format!("the balance has no valid {what}"));
     let currency = entry::currency(&balance.currency, known).ok_or_else(|| wrong("currency"))?;
     let amount = i128::from(minor_units(&balance.amount_text, currency.digits).map_err(|_| wrong("amount"))?);

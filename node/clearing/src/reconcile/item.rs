@@ -2,54 +2,63 @@
 
 use std::ops::Range;
 
+use serde::Serialize;
 use tercet_iso20022::message::Direction;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+use tercet_proto::money::format_amount;
 use tercet_proto::text::quote;
 use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1;
 
 use super::names::Names;
 use super::unchecked::{Reason, Unchecked};
-use crate::common::exit::Failure;
-use serde::Serialize;
 
 /// What a sender writes who has no end-to-end id.
 const NOT_PROVIDED: &str = "NOTPROVIDED";
 
 /// A debit or credit of the account, in the file or in the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Item {
+pub struct Item {
     /// Its line in the file, or its seq in the journal.
-    pub(super) at: u64,
-    pub(super) direction: Direction,
-    pub(super) currency: CurrencySpec,
+    pub at: u64,
+    pub direction: Direction,
+    pub currency: CurrencySpec,
     /// Minor units, above zero.
-    pub(super) amount: i128,
+    pub amount: i128,
     /// An entry of a file may have none.
-    pub(super) date: Option<BusinessDate>,
-    pub(super) references: References,
+    pub date: Option<BusinessDate>,
+    pub references: References,
     /// The entry's key, or what a file has that may be it.
-    pub(super) key: String,
+    pub key: String,
     /// `AcctSvcrRef`. Tercet writes the seq and the posting's place there.
-    pub(super) place: String,
+    pub place: String,
     /// The running balance. Of files, only Tercet's own CSV has it.
-    pub(super) balance: Option<i128>,
-    pub(super) is_settlement: bool,
+    pub balance: Option<i128>,
+    pub is_settlement: bool,
     /// It lies outside of the dates or currencies that are compared: it may be the counterpart of another, but is not missed.
-    pub(super) is_outside: bool,
+    pub is_outside: bool,
     /// A reference of the file that may be any of the journal's, or none.
-    pub(super) other_reference: String,
+    pub other_reference: String,
     /// The bank on the other side, if it is known.
-    pub(super) other_bank: String,
+    pub other_bank: String,
     /// What else the file says of it.
     pub(super) facts: Vec<Fact>,
     /// Its facts name a debtor and a creditor, and not who pays and who is paid. In a return, these differ.
-    pub(super) has_roles: bool,
+    pub has_roles: bool,
     /// All that the journal says of it.
-    pub(super) posting: Option<Box<v1::StatementLine>>,
+    pub posting: Option<Box<v1::StatementLine>>,
 }
 
 impl Item {
+    /// Its direction, as reports name it.
+    #[must_use]
+    pub const fn side(&self) -> &'static str {
+        match self.direction {
+            Direction::Debit => "DEBIT",
+            Direction::Credit => "CREDIT",
+        }
+    }
+
     pub(super) fn new(at: u64, direction: Direction, currency: CurrencySpec, amount: i128) -> Self {
         Self {
             at,
@@ -89,23 +98,23 @@ pub(super) fn signed(direction: Direction, amount: i128) -> i128 {
 
 /// A sum or a count of the file that its own entries do not give.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mismatch {
-    pub(super) kind: Kind,
-    pub(super) line: u32,
+pub struct Mismatch {
+    pub kind: Kind,
+    pub line: u32,
     /// Its element or column.
-    pub(super) name: String,
-    pub(super) stated: String,
-    pub(super) found: String,
+    pub name: String,
+    pub stated: String,
+    pub found: String,
     /// The indices of an entry's items.
-    pub(super) items: Range<usize>,
+    pub items: Range<usize>,
 }
 
 /// The references that identify a payment, the strongest first. A missing one is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct References {
-    pub(super) uetr: String,
-    pub(super) transaction_id: String,
-    pub(super) end_to_end_id: String,
+pub struct References {
+    pub uetr: String,
+    pub transaction_id: String,
+    pub end_to_end_id: String,
 }
 
 impl References {
@@ -130,20 +139,20 @@ impl References {
 
 /// An end of a business date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Edge {
+pub enum Edge {
     Opening,
     Closing,
 }
 
 /// A balance that a file states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct StatedBalance {
-    pub(super) line: u32,
-    pub(super) currency: CurrencySpec,
-    pub(super) date: BusinessDate,
-    pub(super) edge: Edge,
+pub struct StatedBalance {
+    pub line: u32,
+    pub currency: CurrencySpec,
+    pub date: BusinessDate,
+    pub edge: Edge,
     /// Credits less debits.
-    pub(super) amount: i128,
+    pub amount: i128,
 }
 
 /// Which of the journal's postings a file must have.
@@ -230,18 +239,43 @@ pub(super) fn shifted(date: BusinessDate, days: i64) -> Option<BusinessDate> {
     BusinessDate::parse(&day.ok()?.checked_add(time::Duration::days(days))?.to_string())
 }
 
-pub(super) fn unreadable(error: impl ToString) -> Failure {
-    Failure::input(error.to_string())
+/// An amount with its currency, for people.
+#[must_use]
+pub fn money(amount: i128, currency: CurrencySpec) -> String {
+    format!("{} {}", format_amount(amount, currency.digits.into()), currency.code_text())
 }
 
-pub(super) fn at_line(line: u32, what: &str) -> Failure {
-    Failure::input(format!("line {line}: {what}"))
+/// Why a file is refused. The message names the line, but not the file.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// It is no valid XML or table.
+    #[error("{0}")]
+    Unreadable(String),
+    #[error("line {line}: {what}")]
+    AtLine { line: u32, what: String },
+    #[error("it has no Stmt and no Ntfctn")]
+    NoStatement,
+    /// `found` has the first of its accounts.
+    #[error("it has no account {}, but {}", quote(account), quote_all(found))]
+    NoSuchAccount { account: String, found: Vec<String> },
+}
+
+fn quote_all(names: &[String]) -> String {
+    names.iter().map(|name| quote(name)).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn unreadable(error: impl ToString) -> FileError {
+    FileError::Unreadable(error.to_string())
+}
+
+pub(super) fn at_line(line: u32, what: &str) -> FileError {
+    FileError::AtLine { line, what: what.to_owned() }
 }
 
 /// How an item differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Kind {
+pub enum Kind {
     MissingInJournal,
     MissingInFile,
     TwiceInFile,

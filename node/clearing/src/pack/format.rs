@@ -22,10 +22,9 @@ use serde::{Deserialize, Serialize};
 use tercet_iso20022::write::WriteError;
 use tercet_proto::canonical::{DayRecord, DayRow, Hash, Reader, chain};
 
-use crate::clearing::hashed::Hashed;
-use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::RecordFields;
-use crate::common::output::{hex, printable, utc};
+use crate::day::RecordFields;
+use crate::hashed::Hashed;
+use crate::text::{hex, printable, utc};
 
 pub(super) const RECORD: &str = "day.bin";
 pub(super) const CREATION: &str = "journal.bin";
@@ -55,7 +54,7 @@ pub(super) const MAX_CONTENT_BYTES: usize = 64 * 1024;
 
 /// Why a pack cannot be made or is not valid.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum PackError {
+pub enum PackError {
     /// A file is not what it must be.
     #[error("{file}: {why}")]
     Wrong { file: String, why: String },
@@ -84,13 +83,6 @@ impl PackError {
             WriteError::Io(error) => Self::of_io(file, error),
             other => Self::wrong(file, other),
         }
-    }
-}
-
-impl From<PackError> for Failure {
-    fn from(error: PackError) -> Self {
-        let exit = if matches!(error, PackError::Wrong { .. }) { Exit::Verification } else { Exit::Failed };
-        Self::new(exit, printable(&error.to_string()))
     }
 }
 
@@ -146,13 +138,13 @@ impl Labels {
 
 /// [`SEAL`]. Bytes are hexadecimal.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct SealFile {
-    pub(super) seq: u64,
-    pub(super) time: String,
-    pub(super) content: String,
-    pub(super) store_part: String,
-    pub(super) chain_before: String,
-    pub(super) chain_hash: String,
+pub struct SealFile {
+    pub seq: u64,
+    pub time: String,
+    pub content: String,
+    pub store_part: String,
+    pub chain_before: String,
+    pub chain_hash: String,
 }
 
 impl SealFile {

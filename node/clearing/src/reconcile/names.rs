@@ -5,10 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_iso20022::write::xml::{account_id, is_bic, member_id};
-use tercet_proto::text::quote;
 use tercet_proto::text::spelling::plain_form;
 
-use crate::common::exit::Failure;
+use super::item::FileError;
 
 /// Whom a name stands for, seen from one account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,20 +127,17 @@ impl Names {
     }
 
     /// Which of a file's accounts it is, and whether the file calls it otherwise, as one with only one account may.
-    pub(super) fn choose<'a>(&self, found: &BTreeSet<&'a str>) -> Result<(&'a str, bool), Failure> {
+    pub(super) fn choose<'a>(&self, found: &BTreeSet<&'a str>) -> Result<(&'a str, bool), FileError> {
         let id = account_id(&self.account);
         let named = found.iter().find(|name| **name == id || **name == self.account);
         match (named.or_else(|| found.iter().find(|name| self.is_bank(name))), found.first()) {
             (Some(name), _) => Ok((name, false)),
             (None, None) => Ok(("", false)),
             (None, Some(only)) if found.len() == 1 && !self.is_given => Ok((only, !only.is_empty())),
-            (None, _) => {
-                let some: Vec<String> = found.iter().take(10).map(|name| quote(name)).collect();
-                let (account, some) = (quote(&self.account), some.join(", "));
-                Err(Failure::input(format!(
-                    "it has no account {account}, but {some}: choose one with --file-account"
-                )))
-            }
+            (None, _) => Err(FileError::NoSuchAccount {
+                account: self.account.clone(),
+                found: found.iter().take(10).map(|name| (*name).to_owned()).collect(),
+            }),
         }
     }
 }

@@ -27,12 +27,24 @@ use super::format::{
 };
 use super::output::{Mode, Output};
 use super::sources::{Day, PostingPlace};
-use crate::clearing::statement::files::{Section, StatementCsv};
-use crate::common::output::progress_bar;
+use crate::Progress;
+use crate::statement::files::{Section, StatementCsv};
 
 /// More accounts without a participant than this share one folder.
 const MAX_ACCOUNT_FOLDERS: usize = 10_000;
 const MAX_THREADS: usize = 8;
+
+/// A stage of making or checking a pack that may take long, with its number of steps.
+#[derive(Debug, Clone, Copy)]
+pub enum Stage {
+    /// Entries are fetched.
+    Entries(u64),
+    /// The statements in so many folders are written or compared.
+    Statements(u64),
+}
+
+/// Begins to show the progress of a stage.
+pub type ShowProgress = fn(Stage) -> Progress;
 
 /// A folder with statements.
 #[derive(Debug)]
@@ -87,21 +99,27 @@ pub(super) fn folders(day: &Day) -> Vec<Folder<'_>> {
 }
 
 /// Writes or compares all files that follow from the sources in `dir`.
-pub(super) fn derive(dir: &Path, day: &Day, folders: &[Folder<'_>], mode: Mode) -> Result<(), PackError> {
+pub(super) fn derive(
+    dir: &Path,
+    day: &Day,
+    folders: &[Folder<'_>],
+    mode: Mode,
+    show: ShowProgress,
+) -> Result<(), PackError> {
     balances(dir, day, mode).map_err(|error| PackError::of_io(BALANCES, error))?;
     positions(dir, day, mode).map_err(|error| PackError::of_io(POSITIONS, error))?;
     let entries = File::open(dir.join(ENTRIES)).map_err(|error| PackError::of_io(ENTRIES, error))?;
     let statements = Statements { dir, day, entries, mode };
-    let (next, bar) = (AtomicUsize::new(0), progress_bar(folders.len() as u64, "statements"));
+    let (next, progress) = (AtomicUsize::new(0), show(Stage::Statements(folders.len() as u64)));
     let work = || {
         while let Some(folder) = folders.get(next.fetch_add(1, Ordering::Relaxed)) {
             statements.write(folder).inspect_err(|_| next.store(folders.len(), Ordering::Relaxed))?;
-            bar.inc(1);
+            progress(1);
         }
         Ok(())
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
-    let result = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         // Without further threads, this one does all the work.
         let spawn = |_| std::thread::Builder::new().spawn_scoped(scope, work).ok();
         let others: Vec<_> = (1..threads).filter_map(spawn).collect();
@@ -110,9 +128,7 @@ pub(super) fn derive(dir: &Path, day: &Day, folders: &[Folder<'_>], mode: Mode) 
             other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         };
         own.and_then(|()| others.into_iter().try_for_each(join))
-    });
-    bar.finish_and_clear();
-    result
+    })
 }
 
 fn balances(dir: &Path, day: &Day, mode: Mode) -> io::Result<()> {

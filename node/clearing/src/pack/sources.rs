@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
+use tercet_base::hex::decode as unhex;
 use tercet_base::input;
 use tercet_iso20022::write::xml::{MAX_AMOUNT, amount_fits};
 use tercet_proto::canonical::{
@@ -15,15 +16,14 @@ use tercet_proto::canonical::{
 };
 use tercet_proto::limits::MAX_CURRENCY_DIGITS;
 use tercet_proto::v1::entry::Kind;
-use tercet_replica::data_dir::unhex;
 
 use super::format::{
     CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION, VERSION_WITH_HOLDS,
     VERSION_WITH_SEQS, code_of, ensure, json_file, parse_frame, read_frame,
 };
 use super::holds::Holds;
-use crate::clearing::hashed::Hashed;
-use crate::common::frozen::parse_hash;
+use crate::day::parse_hash;
+use crate::hashed::Hashed;
 
 /// More than a valid source can have, other than entries and rows.
 const MAX_SMALL_BYTES: u64 = 64 << 20;
@@ -53,13 +53,13 @@ pub(super) struct Movements {
 
 /// A sealed date, as the sources of a pack have it.
 #[derive(Debug)]
-pub(super) struct Day {
-    pub(super) record: DayRecord,
-    pub(super) journal: String,
+pub struct Day {
+    pub record: DayRecord,
+    pub journal: String,
     pub(super) labels: Labels,
     /// The currencies whose digits neither the creation record nor an amendment in the pack gives.
-    pub(super) unproven_digits: Vec<String>,
-    pub(super) seal: SealFile,
+    pub unproven_digits: Vec<String>,
+    pub seal: SealFile,
     pub(super) sealed_at_us: i64,
     pub(super) rows: Vec<DayRow>,
     /// One for each row.
@@ -263,8 +263,7 @@ fn read_labels(dir: &Path, journal: &str, record: &DayRecord, rows: &[DayRow]) -
 fn read_seal(dir: &Path, record: &DayRecord) -> Result<(SealFile, i64), PackError> {
     let bytes = read(dir, SEAL, MAX_SMALL_BYTES)?;
     let stated: SealFile = serde_json::from_slice(&bytes).map_err(|error| PackError::wrong(SEAL, error))?;
-    let parts =
-        unhex(&stated.content).zip(unhex(&stated.store_part)).zip(parse_hash(&stated.chain_before).ok());
+    let parts = unhex(&stated.content).zip(unhex(&stated.store_part)).zip(parse_hash(&stated.chain_before));
     let ((content, store), before) =
         parts.ok_or_else(|| PackError::wrong(SEAL, "a field is not hexadecimal"))?;
     let file = SealFile::new(&content, &store, &before)?;

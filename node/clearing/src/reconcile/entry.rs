@@ -7,13 +7,13 @@ use tercet_iso20022::read::statement::Element;
 use tercet_proto::canonical::CurrencySpec;
 
 use super::facts::NEXT_NAME;
+use super::item::FileError;
 use super::item::Kind;
 use super::item::at_line;
+use super::item::money;
 use super::item::{Fact, Field, Role};
 use super::item::{Item, Mismatch, References, Source, signed};
-use super::report::money;
 use super::unchecked::Reason;
-use crate::common::exit::Failure;
 
 pub(super) const NO_ZONE: &str = "a time with an offset is an instant, whose date depends on the place: pass the journal's, as in --time-zone Asia/Shanghai";
 
@@ -106,7 +106,7 @@ pub(super) fn add(
     entry: &Element<'_>,
     transactions: &[Transaction<'_>],
     known: &[CurrencySpec],
-) -> Result<(), Failure> {
+) -> Result<(), FileError> {
     if !is_booked(transactions) {
         source.unchecked.add_count(Reason::NotBooked, "pending entries", transactions.len() as u64);
         return Ok(());

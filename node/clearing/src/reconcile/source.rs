@@ -8,25 +8,25 @@ use tercet_iso20022::table::{self, DecimalMark, Options, Table, TableError};
 use tercet_proto::canonical::CurrencySpec;
 
 use super::columns::columns;
+use super::item::FileError;
 use super::item::Source;
 use super::item::{at_line, unreadable};
 use super::names::Names;
 use super::{camt, rows};
-use crate::common::exit::Failure;
 
 /// How `tercet statement` and packs begin a CSV.
 const OWN_HEADER: &str = "\u{feff}type,account,currency,date,seq,";
 
 /// A file that is readable as a whole.
 #[derive(Debug)]
-pub(super) enum Parsed {
+pub enum Parsed {
     Xml(Vec<Message>),
     /// With whether it has a debit and a credit column in place of an amount.
     Table(Box<Table>, bool),
 }
 
 impl Parsed {
-    pub(super) fn of(bytes: Vec<u8>, mut options: Options) -> Result<Self, Failure> {
+    pub fn of(bytes: Vec<u8>, mut options: Options) -> Result<Self, FileError> {
         if Form::of(&bytes) == Form::Xml {
             let mut messages = read_xml_in(bytes, options.encoding).map_err(unreadable)?;
             messages.iter_mut().for_each(|message| message.set_zone(options.zone.clone()));
@@ -58,7 +58,7 @@ impl Parsed {
     }
 
     /// What it says of the account. `known` are the journal's currencies.
-    pub(super) fn source(self, names: &Names, known: &[CurrencySpec]) -> Result<Source, Failure> {
+    pub(super) fn source(self, names: &Names, known: &[CurrencySpec]) -> Result<Source, FileError> {
         match self {
             Self::Xml(mut messages) => {
                 for message in &mut messages {
@@ -87,7 +87,7 @@ mod tests {
         let names = super::super::names::example();
         let source = match Parsed::of(text.into(), options).and_then(|file| file.source(&names, &[])) {
             Ok(source) => source,
-            Err(failure) => return failure.message,
+            Err(error) => return error.to_string(),
         };
         let (from, to) = source.period(source.items.iter().filter_map(|item| item.date)).unwrap();
         let mut words = vec![format!("{}-{}", from.number() % 100, to.number() % 100)];
@@ -126,7 +126,7 @@ mod tests {
             (of("A"), "5-5 Opening=-100 Closing=100 :200"),
             (of("an IBAN"), "5-5 Opening=-100 Closing=100 :200"),
             (statement("B", "", 2, "BOOK", "x") + &of("A"), "5-5 Opening=-100 Closing=100 :200"),
-            (of("B") + &of("C"), "it has no account \"A\", but \"B\", \"C\": choose one with --file-account"),
+            (of("B") + &of("C"), "it has no account \"A\", but \"B\", \"C\""),
             (statement("A", "", 2, "BOOK", "2"), "3-5 Opening=-100 Closing=100 :200"),
             (statement("A", period, 3, "PDNG", "2"), "3-5 Opening=-100 Closing=100"),
             (statement("A", "", 5, "BOOK", "2,00"), "line 2: the amount is missing or is no decimal number"),

@@ -11,13 +11,13 @@ use tercet_proto::text::quote;
 
 use super::columns::*;
 use super::facts::opposite;
+use super::item::FileError;
 use super::item::{Claim, Edge, Item, References, Source, StatedBalance, widened};
 use super::item::{Fact, Field, Role};
 use super::item::{at_line, unreadable};
 use super::names::Names;
 use super::totals;
 use super::unchecked::Reason;
-use crate::common::exit::Failure;
 
 const FACTS: [(usize, &str, Field); 6] = [
     (KEY, "key", Field::Key),
@@ -53,7 +53,7 @@ pub(super) fn read(
     is_split: bool,
     names: &Names,
     known: &[CurrencySpec],
-) -> Result<Source, Failure> {
+) -> Result<Source, FileError> {
     let has_banks = table.has(FROM) && table.has(TO) && !is_split;
     let found =
         table.rows().filter(|_| !has_banks).map(|row| row.text(ACCOUNT)).filter(|name| !name.is_empty());
@@ -123,7 +123,7 @@ impl Reading<'_> {
         self.source.unchecked.add_doubt(reason, what, row.line(), row.text(column));
     }
 
-    fn row(&mut self, row: &Row<'_>) -> Result<(), Failure> {
+    fn row(&mut self, row: &Row<'_>) -> Result<(), FileError> {
         let empty = |name: &str| at_line(row.line(), &format!("{name} is empty"));
         let label = row.text(DATE).to_lowercase();
         let is_footer = row.date(DATE).is_err() && FOOTER_WORDS.iter().any(|word| label.contains(word));
@@ -201,7 +201,7 @@ impl Reading<'_> {
     }
 
     /// The side and the amount of a row with a debit and a credit column. An amount below zero corrects an earlier one.
-    fn split(&self, row: &Row<'_>, amounts: [Option<i128>; 2]) -> Result<(Direction, i128), Failure> {
+    fn split(&self, row: &Row<'_>, amounts: [Option<i128>; 2]) -> Result<(Direction, i128), FileError> {
         let (side, amount) = match amounts.map(|amount| amount.unwrap_or(0)) {
             _ if amounts == [None; 2] && !is_filled(row, BALANCE) => {
                 return Err(at_line(row.line(), "debit and credit are empty"));
@@ -215,7 +215,7 @@ impl Reading<'_> {
     }
 
     /// The side that a row names, or else the sign of its amount.
-    fn direction(&self, row: &Row<'_>, amount: i128, currency: CurrencySpec) -> Result<Direction, Failure> {
+    fn direction(&self, row: &Row<'_>, amount: i128, currency: CurrencySpec) -> Result<Direction, FileError> {
         if self.table.has(SIDE) {
             return match side_in(row, SIDE) {
                 Some(Direction::Credit) if amount < 0 => {

@@ -16,21 +16,32 @@ use super::unchecked::{Reason, Unchecked};
 
 /// A difference in an item. At least one side has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Difference<'a> {
-    pub(super) kind: Kind,
-    pub(super) file: Option<&'a Item>,
-    pub(super) journal: Option<&'a Item>,
+pub struct Difference<'a> {
+    pub kind: Kind,
+    pub file: Option<&'a Item>,
+    pub journal: Option<&'a Item>,
     /// What differs, where the items do not show it.
-    pub(super) values: Option<Values<'a>>,
+    pub values: Option<Values<'a>>,
 }
 
 /// A balance on both sides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ComparedBalance {
-    pub(super) stated: StatedBalance,
-    pub(super) journal: i128,
+pub struct ComparedBalance {
+    pub stated: StatedBalance,
+    pub journal: i128,
     /// They differ, and the differences before it do not explain that.
-    pub(super) is_difference: bool,
+    pub is_difference: bool,
+}
+
+impl ComparedBalance {
+    /// The kind of difference that it may be.
+    #[must_use]
+    pub const fn kind(&self) -> Kind {
+        match self.stated.edge {
+            Edge::Opening => Kind::OpeningBalance,
+            Edge::Closing => Kind::ClosingBalance,
+        }
+    }
 }
 
 /// The journal's side.
@@ -47,30 +58,30 @@ pub(super) struct Books {
 
 /// The result.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Comparison<'a> {
+pub struct Comparison<'a> {
     /// The pairs that agree.
-    pub(super) matched: u64,
-    pub(super) differences: Vec<Difference<'a>>,
-    pub(super) balances: Vec<ComparedBalance>,
+    pub matched: u64,
+    pub differences: Vec<Difference<'a>>,
+    pub balances: Vec<ComparedBalance>,
     /// Those that are differences.
-    pub(super) mismatches: Vec<&'a Mismatch>,
+    pub mismatches: Vec<&'a Mismatch>,
     /// All that is not compared.
-    pub(super) unchecked: Unchecked,
+    pub unchecked: Unchecked,
     /// The items of the file that lie outside of what was asked for.
-    pub(super) left_out_of_file: u64,
+    pub left_out_of_file: u64,
     /// The postings of the period that the file does not claim to have.
-    pub(super) left_out_of_journal: u64,
+    pub left_out_of_journal: u64,
     /// Whether both sides say that the account has no entry on these dates.
     is_quiet: bool,
 }
 
 impl Comparison<'_> {
     /// Whether there is no difference only because nothing was compared.
-    pub(super) fn is_vacuous(&self) -> bool {
+    pub fn is_vacuous(&self) -> bool {
         self.count() == 0 && self.matched == 0 && self.balances.is_empty() && !self.is_quiet
     }
 
-    pub(super) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         (self.differences.len()
             + self.mismatches.len()
             + self.balances.iter().filter(|balance| balance.is_difference).count()) as u64

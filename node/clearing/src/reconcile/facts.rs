@@ -34,10 +34,10 @@ impl Fact {
 
 /// A value on both sides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Values<'a> {
-    pub(super) name: &'static str,
-    pub(super) file: &'a str,
-    pub(super) journal: &'a str,
+pub struct Values<'a> {
+    pub name: &'static str,
+    pub file: &'a str,
+    pub journal: &'a str,
 }
 
 /// A fact that does not plainly agree.

@@ -17,10 +17,10 @@ use tercet_proto::v1::posting::Side;
 use super::folder::{Staging, list};
 use super::format::{ENTRIES, PackError, RECORD, ROWS, SOURCES, SUMMARY, SealFile, VERSION, write_entry};
 use super::make::{Head, complete};
-use super::verify::{check, check_follows};
-use crate::clearing::hashed::Hashed;
-use crate::clearing::inclusion::{Proof, ProofFault};
-use crate::common::exit::Exit;
+use super::verify::check_follows;
+use super::{Day, Error};
+use crate::hashed::Hashed;
+use crate::inclusion::{Proof, ProofFault};
 
 const DATES: [&str; 2] = ["2026-01-05", "2026-01-06"];
 /// Accounts and their participants.
@@ -28,6 +28,10 @@ const ACCOUNTS: [(&str, &str); 4] = [("=1+1", "../x"), ("A", "<b>"), ("A2", "<b>
 
 /// An entry's content and store part.
 type Parts = (Vec<u8>, Vec<u8>);
+
+fn check(dir: &Path) -> Result<Day, PackError> {
+    super::check(dir, |_| Box::new(|_| {}))
+}
 
 fn entry(kind: Kind, payment: Option<(&str, &str, i64, &str)>, body: Option<Body>) -> v1::Entry {
     let postings = payment.into_iter().flat_map(|(from, to, amount, currency)| {
@@ -192,7 +196,7 @@ impl Journal {
         fs::write(dir.path().join(ENTRIES), entries).unwrap();
         let seal = SealFile::new(&content, &store, &[9; 32])?;
         Head { record, journal, rows, seal, clearing_house: "TERCET".into() }.write(dir.path(), VERSION)?;
-        complete(dir.path()).map(|_| dir)
+        complete(dir.path(), |_| Box::new(|_| {})).map(|_| dir)
     }
 
     fn pack(&self, day: usize) -> TempDir {
@@ -321,7 +325,7 @@ fn a_pack_replaces_only_a_pack_and_only_when_it_is_whole() {
     };
     staged("first").commit().unwrap();
     let unfinished = staged("second");
-    assert_eq!(Staging::new(&out).err().unwrap().exit, Exit::Failed, "a second run at the same time");
+    assert!(matches!(Staging::new(&out), Err(Error::Busy(_))), "a second run at the same time");
     drop(unfinished);
     assert_eq!(fs::read_to_string(out.join(RECORD)).unwrap(), "first");
     // What a run that was killed leaves.
@@ -332,7 +336,7 @@ fn a_pack_replaces_only_a_pack_and_only_when_it_is_whole() {
 
     fs::create_dir_all(out.join("banks/A")).unwrap();
     fs::write(out.join("banks/A/signature"), "").unwrap();
-    assert_eq!(Staging::new(&out).err().unwrap().exit, Exit::Input);
+    assert!(matches!(Staging::new(&out), Err(Error::ForeignFile { .. })));
 }
 
 #[test]
@@ -361,25 +365,4 @@ fn a_proof_holds_only_as_it_is_written() {
     let mut booked = proof;
     booked.booked = true;
     assert_eq!(booked.check(), Err(ProofFault::Fields));
-}
-
-/// Both verifiers take the digits of a currency that an earlier date has added from ISO 4217.
-#[test]
-fn the_script_knows_the_same_currencies() {
-    let table = super::SCRIPT.split_once("ISO_4217 = {").unwrap().1.split_once('}').unwrap().0;
-    let (mut in_script, mut digits) = (BTreeMap::new(), 0);
-    for word in
-        table.split_once('\n').unwrap().1.split([' ', '\n', '"', ',', ':']).filter(|word| !word.is_empty())
-    {
-        match word.parse::<u8>() {
-            Ok(number) => digits = number,
-            Err(_) => _ = in_script.insert(word.to_owned(), digits),
-        }
-    }
-    let letters = || 'A'..='Z';
-    let codes =
-        letters().flat_map(|a| letters().flat_map(move |b| letters().map(move |c| format!("{a}{b}{c}"))));
-    let of_iso =
-        |code: String| tercet_proto::canonical::CurrencySpec::of_iso(&code).map(|spec| (code, spec.digits));
-    assert_eq!(in_script, codes.filter_map(of_iso).collect());
 }

@@ -3,16 +3,16 @@
 //! Invariant: the fields for people repeat what the hashed bytes say, and a proof in which one of them differs is not valid.
 
 use serde::{Deserialize, Serialize};
+use tercet_base::hex::decode as unhex;
 use tercet_proto::canonical::{CanonicalError, DayRecord, Hash};
 use tercet_proto::v1;
-use tercet_replica::data_dir::unhex;
 
-use crate::clearing::hashed::Hashed;
-use crate::common::output::hex;
+use crate::hashed::Hashed;
+use crate::text::hex;
 
 /// Why a proof shows nothing.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ProofFault {
+pub enum ProofFault {
     #[error("`{0}` is not hexadecimal, or has another length")]
     Hex(&'static str),
     #[error(transparent)]
@@ -26,13 +26,13 @@ pub(crate) enum ProofFault {
 /// An inclusion proof. Bytes are hexadecimal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Proof {
-    pub(crate) date: String,
-    pub(crate) day_hash: String,
-    pub(crate) seq: u64,
-    pub(crate) key: String,
+pub struct Proof {
+    pub date: String,
+    pub day_hash: String,
+    pub seq: u64,
+    pub key: String,
     /// False: the entry is recorded as refused.
-    pub(crate) booked: bool,
+    pub booked: bool,
     entry_hash: String,
     leaf_index: u64,
     path: Vec<String>,
@@ -46,7 +46,7 @@ impl Proof {
     ///
     /// # Errors
     /// It does not show that its entry belongs to this day.
-    pub(crate) fn new(record: &DayRecord, proof: &v1::InclusionProof) -> Result<Self, ProofFault> {
+    pub fn new(record: &DayRecord, proof: &v1::InclusionProof) -> Result<Self, ProofFault> {
         let hashed = Hashed::parse(&proof.content, &proof.store_part)?;
         let path: Result<Vec<Hash>, _> = proof.path.iter().map(|hash| Hash::try_from(&hash[..])).collect();
         let path = path.map_err(|_| ProofFault::Hex("path"))?;
@@ -72,7 +72,7 @@ impl Proof {
     ///
     /// # Errors
     /// It does not show that its entry belongs to the day with its `day_hash`.
-    pub(crate) fn check(&self) -> Result<v1::Entry, ProofFault> {
+    pub fn check(&self) -> Result<v1::Entry, ProofFault> {
         let bytes = |text: &str, field| unhex(text).map(bytes::Bytes::from).ok_or(ProofFault::Hex(field));
         let proof = v1::InclusionProof {
             leaf_index: self.leaf_index,

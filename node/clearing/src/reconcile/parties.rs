@@ -1,11 +1,12 @@
 //! Gives the journal's items the counterparty that a statement leaves out for an entry with a fee.
 
-use tercet_clearing::house::house_name;
-use tercet_clearing::participants::Banks;
-use tercet_proto::client::{Client, ClientError};
+use tercet_proto::client::Client;
 
 use super::item::{Field, Item};
-use crate::common::counterparties::{self, is_missing};
+use crate::counterparties::{self, is_missing};
+use crate::failure::Failure;
+use crate::house::house_name;
+use crate::participants::Banks;
 
 /// Completes the journal's items, if the file names any bank to compare them with.
 pub(super) async fn complete(
@@ -13,7 +14,7 @@ pub(super) async fn complete(
     journal: &str,
     file: &[Item],
     items: &mut [Item],
-) -> Result<(), ClientError> {
+) -> Result<(), Failure> {
     let lines = Vec::from_iter(
         items.iter_mut().filter_map(|item| item.posting.as_deref_mut()).filter(|line| is_missing(line)),
     );
@@ -24,5 +25,5 @@ pub(super) async fn complete(
     }
     let accounts = client.accounts(journal, None).await?;
     let banks = Banks::new(&accounts, house_name(&accounts));
-    counterparties::complete(client, journal, &banks, lines).await
+    Ok(counterparties::complete(client, journal, &banks, lines).await?)
 }

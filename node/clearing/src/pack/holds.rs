@@ -12,7 +12,7 @@ use tercet_proto::canonical::{EntryHasher, EntryView, sha256};
 use tercet_proto::v1;
 
 use super::format::{HOLDS, MAX_CONTENT_BYTES, PackError, VERSION, VERSION_WITH_HOLDS, ensure};
-use crate::clearing::hashed::Hashed;
+use crate::hashed::Hashed;
 
 const LENGTH_BYTES: usize = 4;
 

@@ -10,7 +10,7 @@ use tercet_iso20022::write::xml::{Heading, date_time};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 
-use tercet_clearing::house::house_name;
+use crate::house::house_name;
 
 const COLUMNS: [&str; 16] = [
     "type",
@@ -34,10 +34,13 @@ const BALANCE_COLUMN: usize = 10;
 
 /// The part of a statement that is about one account and currency.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Section<'a> {
-    pub(crate) account: Account<'a>,
-    pub(crate) opening: Balance<'a>,
-    pub(crate) closing: Balance<'a>,
+pub struct Section<'a> {
+    /// The account and its currency.
+    pub account: Account<'a>,
+    /// The balance before the first date.
+    pub opening: Balance<'a>,
+    /// The balance after the last date.
+    pub closing: Balance<'a>,
 }
 
 impl Section<'_> {
@@ -104,7 +107,7 @@ impl<W: Write> StatementCsv<W> {
 }
 
 /// The clearing house's name. Only accounts that were declared up to `seq` count, so that a later one changes no pack.
-pub(crate) async fn clearing_house(client: &Client, journal: &str, seq: u64) -> Result<String, ClientError> {
+pub async fn clearing_house(client: &Client, journal: &str, seq: u64) -> Result<String, ClientError> {
     let mut accounts = client.accounts(journal, None).await?;
     accounts.retain(|account| account.declared_seq <= seq);
     Ok(house_name(&accounts).to_owned())

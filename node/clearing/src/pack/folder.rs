@@ -11,10 +11,9 @@ use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access, Owner};
 
+use super::error::Error;
 use super::format::{ACCOUNTS, BALANCES, BANKS, CAMT, HOLDS, POSITIONS, PackError, SOURCES, STATEMENT};
-use crate::clearing::signing;
-use crate::common::exit::Failure;
-use crate::common::output::printable;
+use crate::signing;
 
 /// Folders lie no deeper in a pack.
 const MAX_DEPTH: usize = 2;
@@ -45,9 +44,9 @@ pub(super) fn list(dir: &Path) -> Result<BTreeSet<String>, PackError> {
 }
 
 /// The path beside a pack that has the pack's name and this ending.
-pub(super) fn beside(pack: &Path, ending: &str) -> Result<PathBuf, Failure> {
+pub(super) fn beside(pack: &Path, ending: &str) -> Result<PathBuf, Error> {
     let path = pack.canonicalize().or_else(|_| std::path::absolute(pack));
-    let path = path.map_err(|error| Failure::failed(format!("{}: {error}", pack.display())))?;
+    let path = path.map_err(|error| Error::Io { folder: pack.to_owned(), error })?;
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(ending);
     Ok(path.with_file_name(name))
@@ -88,23 +87,21 @@ impl Staging {
     ///
     /// # Errors
     /// `out` has other files than those of a pack, or another run makes a pack there.
-    pub(super) fn new(out: &Path) -> Result<Self, Failure> {
+    pub(super) fn new(out: &Path) -> Result<Self, Error> {
         Self::of(out, is_pack_file)
     }
 
     /// The same for the signatures beside a pack.
-    pub(super) fn for_signatures(out: &Path) -> Result<Self, Failure> {
+    pub(super) fn for_signatures(out: &Path) -> Result<Self, Error> {
         Self::of(out, is_signed_file)
     }
 
-    fn of(out: &Path, is_own: IsOwn) -> Result<Self, Failure> {
-        let failed = |error: io::Error| Failure::failed(format!("{}: {error}", out.display()));
+    fn of(out: &Path, is_own: IsOwn) -> Result<Self, Error> {
+        let failed = |error| Error::Io { folder: out.to_owned(), error };
         let target = out.canonicalize().or_else(|_| std::path::absolute(out)).map_err(failed)?;
         let is_in_use = std::env::current_dir().is_ok_and(|current| current.starts_with(&target));
         let Some(name) = target.file_name().filter(|_| !is_in_use) else {
-            return Err(Failure::input(
-                "--out: a pack needs a folder of its own, other than the current one",
-            ));
+            return Err(Error::CurrentDirectory);
         };
         check_replaceable(&target, is_own)?;
         let root = target.with_file_name(format!(".{}.part", name.to_string_lossy()));
@@ -117,7 +114,7 @@ impl Staging {
         if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock))
             || lock.metadata().map_err(failed)?.nlink() == 0
         {
-            return Err(Failure::failed(format!("{}: another run is making a pack there", out.display())));
+            return Err(Error::Busy(out.to_owned()));
         }
         let staging = Self { target, root, is_own, lock: Some(lock) };
         staging
@@ -149,9 +146,9 @@ impl Staging {
     ///
     /// # Errors
     /// Those of the file system. The folder then holds the earlier pack or the new one.
-    pub(super) fn commit(self) -> Result<(), Failure> {
+    pub(super) fn commit(self) -> Result<(), Error> {
         check_replaceable(&self.target, self.is_own)?;
-        let failed = |error: io::Error| Failure::failed(format!("{}: {error}", self.target.display()));
+        let failed = |error| Error::Io { folder: self.target.clone(), error };
         durable::sync_tree(&self.dir(), Owner::of_tree(&self.target)).map_err(failed)?;
         durable::replace_dir(&self.dir(), &self.target, &self.aside()).map_err(failed)
     }
@@ -166,10 +163,10 @@ impl Drop for Staging {
     }
 }
 
-fn check_replaceable(target: &Path, is_own: IsOwn) -> Result<(), Failure> {
+fn check_replaceable(target: &Path, is_own: IsOwn) -> Result<(), Error> {
     let mut open = vec![String::new()];
     while let Some(prefix) = open.pop() {
-        let failed = |error: io::Error| Failure::input(format!("--out {}: {error}", target.display()));
+        let failed = |error| Error::Unlisted { folder: target.to_owned(), error };
         let entries = match fs::read_dir(target.join(&prefix)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             entries => entries.map_err(failed)?,
@@ -181,9 +178,7 @@ fn check_replaceable(target: &Path, is_own: IsOwn) -> Result<(), Failure> {
             if is_dir && name.split('/').count() <= MAX_DEPTH && is_pack_file(&format!("{name}/{CAMT}")) {
                 open.push(format!("{name}/"));
             } else if is_dir || !is_own(&name) {
-                let (folder, name) = (target.display(), printable(&name));
-                let why = format!("--out {folder}: {name} is no part of a pack; name a new or empty folder");
-                return Err(Failure::input(why));
+                return Err(Error::ForeignFile { folder: target.to_owned(), name });
             }
         }
     }

@@ -7,7 +7,7 @@ use tercet_proto::canonical::{
 };
 use tercet_proto::v1;
 
-use crate::common::exit::Failure;
+use crate::failure::Failure;
 
 /// An entry, read in place from its content and its store part.
 #[derive(Debug, Clone, Copy)]

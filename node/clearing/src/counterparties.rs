@@ -1,15 +1,16 @@
 //! Finds the other side of a posting whose entry has a fee. A node names that side only if it is a single account.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tercet_clearing::house::house_name;
-use tercet_clearing::participants::Banks;
-use tercet_clearing::records::FeeAccounts;
 use tercet_ledger::payment::{Parties, Party, Purpose, is_compound, only_bank};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
+
+use crate::house::house_name;
+use crate::participants::Banks;
+use crate::records::FeeAccounts;
 
 const LOOKUPS_IN_FLIGHT: usize = 32;
 
@@ -41,7 +42,7 @@ pub(crate) async fn banks_with_fees(client: &Client, journal: &str) -> Result<Op
 }
 
 /// The banks of a journal. They are read only if [`parties`] needs them for one of these entries.
-pub(crate) async fn banks_for(
+pub async fn banks_for(
     client: &Client,
     journal: &str,
     entries: &[v1::StoredEntry],
@@ -54,7 +55,7 @@ pub(crate) async fn banks_for(
 }
 
 /// Who pays whom in an entry of any kind.
-pub(crate) fn parties<'a>(entry: &'a v1::Entry, banks: &'a Banks) -> Parties<'a> {
+pub fn parties<'a>(entry: &'a v1::Entry, banks: &'a Banks) -> Parties<'a> {
     if is_compound(entry) {
         banks.parties(entry)
     } else {

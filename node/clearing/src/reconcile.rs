@@ -1,0 +1,289 @@
+//! Compares what a file says of an account with the journal's statement.
+//!
+//! Invariant: whatever the file states is compared, or the result says that it was not.
+
+mod camt;
+mod columns;
+mod compare;
+mod entry;
+mod facts;
+mod item;
+mod json;
+mod names;
+mod pairs;
+mod parties;
+mod posts;
+mod rows;
+mod source;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod totals;
+mod unchecked;
+
+use tercet_iso20022::message::Direction;
+use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+use tercet_proto::client::{Client, Progress};
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+
+use self::compare::{Books, compare};
+pub use self::compare::{ComparedBalance, Comparison, Difference};
+pub use self::facts::Values;
+use self::item::{Claim, Source, shifted};
+pub use self::item::{Edge, FileError, Item, Kind, Mismatch, References, StatedBalance, money};
+pub use self::json::to_json;
+use self::names::Names;
+pub use self::source::Parsed;
+pub use self::unchecked::{Reason, Subject, Unchecked};
+use crate::amounts::minor_units;
+use crate::failure::Failure;
+use crate::house::house_name;
+use crate::records::Tie;
+use crate::statement::{first_unread_hold, never_posted};
+use crate::{Host, Notice};
+
+/// An entry that the period lacks is looked for so many days before and after it, to tell a wrong date from a missing entry.
+const NEARBY_DAYS: i64 = 7;
+
+/// What is to be compared.
+#[derive(Debug, Clone, Copy)]
+pub struct Request<'a> {
+    pub journal: &'a str,
+    /// The account in the journal.
+    pub account: &'a str,
+    /// What the file calls the account, if not by that name.
+    pub file_account: Option<&'a str>,
+    /// The first date. None: the file's.
+    pub from: Option<BusinessDate>,
+    /// The last date. None: the file's.
+    pub to: Option<BusinessDate>,
+    /// None: all currencies.
+    pub currency: Option<[u8; 3]>,
+    /// The file has only some of the entries, so what it lacks is no difference.
+    pub is_partial: bool,
+}
+
+/// The result of a reconciliation.
+#[derive(Debug)]
+pub struct Reconciled<'a> {
+    pub comparison: Comparison<'a>,
+    /// The dates of the journal that were compared.
+    pub period: v1::Period,
+    /// The seq of the first POST that lacks the references of its hold.
+    pub first_unread_hold: Option<u64>,
+}
+
+/// Why nothing was compared.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The cluster has refused a read, cannot be reached, or has no such account.
+    #[error("{0}")]
+    Cluster(Failure),
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        Self::Cluster(failure)
+    }
+}
+
+/// Compares a file with the journal. The result borrows the items of both sides, so it is handed to `report`. `waiting` is called while a
+/// node builds a day file.
+pub async fn reconcile<T>(
+    client: &Client,
+    host: &dyn Host,
+    journal: &v1::Journal,
+    request: Request<'_>,
+    file: Parsed,
+    waiting: Progress<'_>,
+    report: impl FnOnce(&Reconciled<'_>) -> T,
+) -> Result<T, Error> {
+    let currencies: Vec<CurrencySpec> = journal.currencies.iter().filter_map(currency_of).collect();
+    let names = names(client, journal, request).await?;
+    let mut source = file.source(&names, &currencies)?;
+    source.warnings.iter().for_each(|warning| host.notify(Notice::DetailNotCompared, warning));
+    narrow(&mut source, request);
+
+    let today = BusinessDate::parse(&journal.business_date);
+    let compared = source.currencies.clone();
+    let fetch = Fetch { client, request, waiting, currencies: &currencies, today, compared };
+    let dates = source.items.iter().filter(|item| !item.is_outside).filter_map(|item| item.date);
+    let (mut books, period) = fetch.books(source.period(dates)).await?;
+    // A list of another year has nothing in common with the journal either.
+    source.is_about_other_banks &= !period.dates.is_empty();
+    books.names = names;
+    parties::complete(client, request.journal, &source.items, &mut books.items).await?;
+    resolve_banks(&mut source, &mut books);
+    posts::merge(&source.items, &mut books.items);
+    let mut comparison = compare(&source, &books);
+    if comparison.differences.iter().any(|difference| difference.kind == Kind::MissingInJournal) {
+        let mut nearby = fetch.nearby(&books).await?;
+        parties::complete(client, request.journal, &source.items, &mut nearby).await?;
+        books.items.extend(nearby);
+        resolve_banks(&mut source, &mut books);
+        comparison = compare(&source, &books);
+    }
+    let first_unread_hold = first_unread_hold(books.items.iter().filter_map(|item| item.posting.as_deref()));
+    Ok(report(&Reconciled { comparison, period, first_unread_hold }))
+}
+
+fn currency_of(currency: &v1::Currency) -> Option<CurrencySpec> {
+    Some(CurrencySpec {
+        code: currency.code.as_bytes().try_into().ok()?,
+        digits: currency.digits().try_into().ok()?,
+    })
+}
+
+/// What a file may call the account. A misspelt account must not pass for one without entries.
+async fn names(client: &Client, journal: &v1::Journal, request: Request<'_>) -> Result<Names, Failure> {
+    let accounts = client.accounts(&journal.name, None).await?;
+    let rules: Vec<&v1::AccountRule> = accounts.iter().filter_map(|account| account.rule.as_ref()).collect();
+    let own = rules.iter().find(|rule| rule.account == request.account);
+    let mut names = Names::of(request.account);
+    if own.is_none() && journal.accounts() == v1::AccountsRule::Declared {
+        client.account(&journal.name, request.account).await?;
+    } else if own.is_none() && client.balances(&journal.name, Some(request.account)).await?.is_empty() {
+        return Err(never_posted(request.account));
+    }
+    let own =
+        own.filter(|rule| rule.role() == v1::account_rule::Role::Position && request.file_account.is_none());
+    names.account = request.file_account.unwrap_or(request.account).to_owned();
+    names.is_given = request.file_account.is_some();
+    names.participant = own.map(|rule| rule.participant.clone()).unwrap_or_default();
+    names.house = house_name(&accounts).to_owned();
+    rules.iter().for_each(|rule| names.add(&rule.account, &rule.participant));
+    for rule in &rules {
+        if let Some((Tie::Alias, alias)) = Tie::of(rule) {
+            names.aliases.insert(alias.to_owned(), rule.participant.clone());
+        }
+    }
+    names.add(request.account, "");
+    Ok(names)
+}
+
+/// Gives each item the bank on its other side. In a journal that declares no accounts, only the postings tell which there are.
+fn resolve_banks(source: &mut Source, books: &mut Books) {
+    for item in &mut books.items {
+        if let Some(line) = &item.posting {
+            books.names.add(&line.counterparty, "");
+            item.other_bank = books.names.owner(&line.counterparty).to_owned();
+        }
+    }
+    for item in &mut source.items {
+        item.other_bank = facts::other_bank(item, &books.names).unwrap_or_default().to_owned();
+    }
+}
+
+fn item_of(line: v1::StatementLine, currency: CurrencySpec) -> Result<Item, Failure> {
+    let direction =
+        if line.side() == v1::posting::Side::Debit { Direction::Debit } else { Direction::Credit };
+    let ids = line.references.as_ref();
+    let item = Item {
+        date: BusinessDate::parse(&line.date),
+        references: ids
+            .map(|ids| References::new(&ids.uetr, &ids.transaction_id, &ids.end_to_end_id))
+            .unwrap_or_default(),
+        key: line.key.clone(),
+        place: format!("{}-{}", line.seq, line.posting),
+        balance: Some(minor_units(&line.balance)?),
+        is_settlement: line.kind() == v1::entry::Kind::Settlement,
+        ..Item::new(line.seq, direction, currency, line.amount.into())
+    };
+    Ok(Item { posting: Some(Box::new(line)), ..item })
+}
+
+/// Lets the request overrule the file.
+fn narrow(source: &mut Source, request: Request<'_>) {
+    let Request { from, to, .. } = request;
+    for item in &mut source.items {
+        let is_other_date = item.date.is_some_and(|date| Some(date) < from || to.is_some_and(|to| date > to));
+        item.is_outside = is_other_date || request.currency.is_some_and(|code| code != item.currency.code);
+    }
+    source.from = from.or(source.from.filter(|stated| to.is_none_or(|to| *stated <= to)));
+    source.to = to.or(source.to);
+    if let Some(code) = request.currency {
+        source.currencies = Some(vec![code]);
+    }
+    if request.is_partial {
+        source.claim = Claim::Part;
+    }
+}
+
+/// Reads the journal's side.
+struct Fetch<'a> {
+    client: &'a Client,
+    request: Request<'a>,
+    waiting: Progress<'a>,
+    currencies: &'a [CurrencySpec],
+    /// The journal's business date.
+    today: Option<BusinessDate>,
+    /// The currencies that are compared. None: all.
+    compared: Option<Vec<[u8; 3]>>,
+}
+
+impl Fetch<'_> {
+    /// The statement of these dates. None: the journal's business date.
+    async fn books(
+        &self,
+        dates: Option<(BusinessDate, BusinessDate)>,
+    ) -> Result<(Books, v1::Period), Failure> {
+        let (from_date, to_date) =
+            dates.map(|(from, to)| (from.to_string(), to.to_string())).unwrap_or_default();
+        let (journal, account) = (self.request.journal.to_owned(), self.request.account.to_owned());
+        let mut request = v1::GetStatementRequest { journal, account, ..Default::default() };
+        let is_future = dates.zip(self.today).is_some_and(|((from, _), today)| from > today);
+        if !is_future {
+            (request.from_date, request.to_date) = (from_date.clone(), to_date.clone());
+        }
+        let mut statement = self.client.statement(&request, self.waiting).await?;
+        // Dates that have not begun have no postings, and open with today's balances.
+        if is_future {
+            statement.period = v1::Period { from_date, to_date, dates: Vec::new(), ..statement.period };
+            statement.lines.clear();
+            statement.balances.iter_mut().for_each(|row| row.opening.clone_from(&row.closing));
+        }
+        let period = statement.period;
+        let answered = BusinessDate::parse(&period.from_date).zip(BusinessDate::parse(&period.to_date));
+        let mut books = Books { period: dates.or(answered), ..Books::default() };
+        for row in &statement.balances {
+            books.opening.insert(self.currency(&row.currency)?.code, minor_units(&row.opening)?);
+        }
+        for line in statement.lines {
+            let currency = self.currency(&line.currency)?;
+            let is_outside = self.compared.as_ref().is_some_and(|codes| !codes.contains(&currency.code));
+            books.items.push(Item { is_outside, ..item_of(line, currency)? });
+        }
+        Ok((books, period))
+    }
+
+    fn currency(&self, code: &str) -> Result<CurrencySpec, Failure> {
+        let known = self.currencies.iter().find(|known| known.code == code.as_bytes()).copied();
+        known.ok_or_else(|| {
+            Failure::failed(format!("the journal has just got the currency {}: run this again", quote(code)))
+        })
+    }
+
+    /// The postings of the days around the period.
+    async fn nearby(&self, books: &Books) -> Result<Vec<Item>, Failure> {
+        let Some((from, to)) = books.period else { return Ok(Vec::new()) };
+        let mut items = Vec::new();
+        for dates in
+            [shifted(from, -NEARBY_DAYS).zip(shifted(from, -1)), shifted(to, 1).zip(shifted(to, NEARBY_DAYS))]
+        {
+            if dates.is_some_and(|(first, _)| Some(first) <= self.today) {
+                items.extend(
+                    self.books(dates)
+                        .await?
+                        .0
+                        .items
+                        .into_iter()
+                        .map(|item| Item { is_outside: true, ..item }),
+                );
+            }
+        }
+        Ok(items)
+    }
+}
