@@ -18,8 +18,10 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 # These go in whole, and so does each file other than Rust that one of their pages links to.
-FOLDERS = [ROOT / name for name in ("docs", "proto/proto", "node/drills", "node/deploy/kubernetes", "node/deploy/monitoring")]
-FILES = ["README.md", "CHANGELOG.md", "LICENSE", "node/iso20022/tests/data/made-day-*"]
+FOLDERS = [ROOT / name for name in ("docs", "proto/proto", "node/deploy/kubernetes", "node/deploy/monitoring")]
+# Only the plans in it go in, and not the crate beside them.
+DRILLS = ROOT / "node/drills"
+FILES = ["README.md", "CHANGELOG.md", "LICENSE", "node/drills/[a-z]*.toml", "node/iso20022/tests/data/made-day-*"]
 # Code comes first, so that what looks like a link in it is passed over.
 CODE_OR_LINK = re.compile(r"^```.*?^```|`[^`\n]*`|\[(?P<text>[^\[\]]*)\]\((?P<path>[^()#:\s]+)(?:#[^()\s]*)?\)", re.DOTALL | re.MULTILINE)
 LICENCE_FILE = re.compile(r"((un)?licen[cs]e|copying|copyright|notice)(?!.*\.(rs|c|h)$)", re.IGNORECASE)
@@ -45,7 +47,7 @@ def relinked(page: Path, wanted: list[Path]) -> str:
             return found["text"]
         if target.is_file() and target.suffix != ".rs":
             wanted.append(target)
-        elif not any(folder in (target, *target.parents) for folder in FOLDERS):
+        elif target != DRILLS and not any(folder in (target, *target.parents) for folder in FOLDERS):
             return found["text"] if target.name in found["text"] else f"{found['text']} (`{target.relative_to(ROOT)}` in the source)"
         return found[0]
 

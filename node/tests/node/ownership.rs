@@ -295,6 +295,7 @@ fn crates_depend_only_on_those_below_them() {
             &["clap", "indicatif", "tercet-replica", "tercet-server", "tercet-cli", "tercet-node"],
         ),
         ("node/recovery", &["clap", "indicatif", "tercet-server", "tercet-cli", "tercet-node"]),
+        ("node/drills", &["clap", "indicatif", "tercet-server", "tercet-cli", "tercet-node"]),
         ("node/cli", &["tercet-server", "tercet-node"]),
         ("node/server", &["tercet-cli", "tercet-node"]),
         ("chaos", &["tercet-server", "tercet-cli", "tercet-node"]),

@@ -11,6 +11,7 @@ const COMMANDS: &[&str] = &[
     "node/backup/src",
     "node/clearing/src",
     "node/cli/src",
+    "node/drills/src",
     "node/export/src",
     "node/iso20022/src",
     "node/migrate/src",

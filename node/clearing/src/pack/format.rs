@@ -24,7 +24,7 @@ use tercet_proto::canonical::{DayRecord, DayRow, Hash, Reader, chain};
 
 use crate::day::RecordFields;
 use crate::hashed::Hashed;
-use crate::text::{hex, printable, utc};
+use crate::text::{hex, utc};
 
 pub(super) const RECORD: &str = "day.bin";
 pub(super) const CREATION: &str = "journal.bin";

@@ -75,7 +75,7 @@ fn not_started(error: StartError) -> Failure {
 fn reports_in(dir: &Path) -> Result<Reports, Failure> {
     std::fs::read_dir(dir)
         .map_err(|error| Failure::input(format!("--reports: {}: {error}", dir.display())))?;
-    Ok(Reports { dir: dir.to_owned(), summarise: drills::summarise, render: drills::render })
+    Ok(Reports { dir: dir.to_owned(), summarise: drills::summarise, render: tercet_drills::files::render })
 }
 
 /// Serves until SIGINT or SIGTERM.

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
 use futures::future::select_ok;
+use tercet_drills::checks;
 use tercet_health::{Safety, Verdict};
 use tercet_proto::client::Client;
 use tercet_proto::text::quote;
@@ -16,12 +17,11 @@ use tercet_proto::v1;
 use tercet_proto::views::steering;
 
 use self::report::Report;
-use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::print;
 use crate::common::retries::telling_of_retries;
-use crate::common::views::{self, NodeView};
+use crate::common::views::NodeView;
 
 /// The variant of [`Exit`] that has the number of "unknown".
 pub const UNKNOWN: Exit = Exit::Refused;
@@ -101,7 +101,7 @@ async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
         Err(error) => return Ok(Report::unanswered(error)),
     };
     let mut nodes = topology.nodes;
-    let (mut safety, mut views) = views::confirmed(&client, &nodes).await;
+    let (mut safety, mut views) = tercet_drills::views::confirmed(&client, &nodes).await;
     // A node that is cut off may not have heard of the newest members.
     if let Some(leader) = leader_knowing_more(&safety, &views) {
         let newer = match client.only(&client.endpoint_of(leader), deadline)?.topology().await {
@@ -111,7 +111,7 @@ async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
         let added: Vec<_> =
             newer.into_iter().filter(|new| nodes.iter().all(|old| old.id != new.id)).collect();
         nodes.extend(added);
-        (safety, views) = views::confirmed(&client, &nodes).await;
+        (safety, views) = tercet_drills::views::confirmed(&client, &nodes).await;
     }
     let without = (!args.without.is_empty()).then(|| named(&nodes, &args.without)).transpose()?;
     // An evacuated zone may be stopped at any moment.

@@ -6,13 +6,13 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tercet_drills::checks;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::change_member_request::Change;
 
 use crate::common::approvals::ApprovalArgs;
 use crate::common::catch_up;
-use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::members::{calls, change_all, changes};
@@ -144,7 +144,7 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), Failure> {
 /// What does not work after a change. The change is made, whether the nodes answer now or not.
 async fn weaknesses(client: &Client) -> Vec<String> {
     let Ok(topology) = client.topology().await else { return Vec::new() };
-    let (safety, views) = views::confirmed(client, &topology.nodes).await;
+    let (safety, views) = tercet_drills::views::confirmed(client, &topology.nodes).await;
     checks::weaknesses(&safety, &views)
 }
 

@@ -7,6 +7,7 @@ mod placement;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_drills::views::preference;
 use tercet_health::{ConcernKind, Safety, concerns};
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
@@ -20,7 +21,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::{Column, counted, print, printable, table, utc};
 pub use crate::common::views::{NodeView, gather};
-use crate::common::views::{ask_all, groups, leader_of, preference, unsalvaged_json, unsalvaged_lines};
+use crate::common::views::{ask_all, groups, leader_of, unsalvaged_json, unsalvaged_lines};
 
 /// Full name of [`v1::NodeStatus`].
 const NODE_STATUS: &str = "tercet.v1.NodeStatus";

@@ -11,15 +11,17 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_drills::checks::{self, Check};
+use tercet_drills::switchover::{Goal, move_all, successors};
 use tercet_health::Safety;
 use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 
-use crate::common::checks::{self, Check};
+use crate::common::advice::advised;
 use crate::common::connect::EndpointArgs;
+use crate::common::drills::describe_checks;
 use crate::common::exit::{Exit, Failure};
-use crate::common::leadership::{Goal, ensure_zone, move_all, successors};
 use crate::common::output::print;
 use crate::common::views::{self, NodeView};
 
@@ -97,7 +99,9 @@ pub(crate) async fn evacuate(args: EvacuateArgs) -> Result<(), Failure> {
     ensure_zone(&topology, &args.zone)?;
     let views = views::gather(&client).await?;
     let zone = args.zone;
-    let first = Some(views::preference(&views).first).filter(|first| *first != zone).unwrap_or_default();
+    let first = Some(tercet_drills::views::preference(&views).first)
+        .filter(|first| *first != zone)
+        .unwrap_or_default();
     let preference = v1::LeaderPreference { first, avoided: zone.clone() };
     let goal = Goal { what: format!("evacuation of zone {zone}"), preference, evacuated: Some(zone) };
     carry_out(&client, &args.how, &topology, &goal).await
@@ -110,12 +114,12 @@ async fn carry_out(
     goal: &Goal,
 ) -> Result<(), Failure> {
     // In this order: before a leader names a successor, it finds out who is still in contact.
-    let successors = successors(client, topology, goal).await?;
-    let (safety, views) = views::confirmed(client, &topology.nodes).await;
+    let successors = successors(client, topology, goal, |refusal| advised(&refusal.message, refusal)).await?;
+    let (safety, views) = tercet_drills::views::confirmed(client, &topology.nodes).await;
     let evacuated = goal.evacuated.as_deref().map(|zone| (zone, &safety));
     let checks = checks::checks(topology, &views, &successors, evacuated, Some(&goal.what));
     if !how.json {
-        print(&checks::describe(&checks))?;
+        print(&describe_checks(&checks))?;
     }
     let is_fit = checks.iter().all(Check::is_fine);
     let moved = if is_fit && !how.dry_run {
@@ -198,7 +202,7 @@ async fn move_for_good(
         set(LASTS_MS, Some(goal.preference.clone())).await?;
         let moved = move_all(client, topology, goal).await;
         if moved.is_err() {
-            set(LASTS_MS, Some(views::preference(views))).await?;
+            set(LASTS_MS, Some(tercet_drills::views::preference(views))).await?;
         }
         moved
     };
@@ -216,7 +220,7 @@ async fn settled_without(
 ) -> (Safety, Vec<NodeView>) {
     let deadline = Instant::now() + SETTLE_TIMEOUT;
     loop {
-        let (safety, views) = views::confirmed(client, &topology.nodes).await;
+        let (safety, views) = tercet_drills::views::confirmed(client, &topology.nodes).await;
         if checks::has_left(&safety, &views, zone).is_fine() || Instant::now() >= deadline {
             return (safety, views);
         }
@@ -224,5 +228,18 @@ async fn settled_without(
             // An election has brought leadership back. If it cannot be moved again, the verdict says so.
             drop(move_all(client, topology, goal).await);
         }
+    }
+}
+
+/// Checks that some node is in the zone.
+///
+/// # Errors
+/// There is none.
+fn ensure_zone(topology: &v1::TopologyInfo, zone: &str) -> Result<(), Failure> {
+    let is_known = topology.nodes.iter().any(|node| node.zone == zone);
+    if is_known {
+        Ok(())
+    } else {
+        Err(Failure::input(format!("no node is in a zone {zone:?}; `tercet status` shows the zones")))
     }
 }

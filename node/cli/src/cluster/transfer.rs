@@ -51,7 +51,7 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), Failure> {
     let views = views::gather(&client).await.unwrap_or_default();
     let zone = views.iter().find(|view| view.info.name == moved.leader).map(|view| &view.info.zone);
     let to = &moved.returns_to;
-    print(&match zone.filter(|zone| **zone == views::preference(&views).avoided) {
+    print(&match zone.filter(|zone| **zone == tercet_drills::views::preference(&views).avoided) {
         Some(zone) => {
             format!("zone {zone} is evacuated: do not stop it before leadership has returned to zone {to}")
         }

@@ -1,31 +1,45 @@
-//! The plans and reports of drills, which `drill` and `restore drill` write and the console shows.
+//! The checks and reports of drills for a terminal and for the console, and the exit codes of their errors.
 
-pub(crate) mod external;
-pub(crate) mod leadership;
-pub(crate) mod page;
-pub(crate) mod people;
-pub(crate) mod plan;
-pub(crate) mod report;
-pub(crate) mod restore;
-pub(crate) mod salvage;
-mod span;
-mod untested;
-mod zone;
-
-use std::path::Path;
-
-use tercet_base::durable::{self, Access};
-use tercet_proto::canonical::sha256;
+use tercet_drills::Error;
+use tercet_drills::checks::Check;
+use tercet_drills::external::{IS_EXTERNAL, Witnessed};
+use tercet_drills::files::{self, JOURNAL, read};
+use tercet_drills::leadership::Leadership;
+use tercet_drills::report::{Report, StepReport};
+use tercet_drills::restore::RestoreReport;
+use tercet_drills::span::duration;
 use tercet_proto::client::Client;
 use time::OffsetDateTime;
 
-use self::report::{Report, Summary};
-use self::restore::RestoreReport;
 use crate::common::exit::Failure;
-use crate::common::output::hex;
+use crate::common::output::{Column, counted, printable, table};
 
-/// The journal with the digests of all reports.
-pub(crate) const JOURNAL: &str = "_drills";
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Cluster(cause) => cause.into(),
+            Error::NotRecorded(cause) => {
+                Self::from(cause).while_doing("the report is written, but its digest is not in the cluster")
+            }
+            Error::UnreadablePlan { path, error } => Self::unreadable(&path, &error),
+            Error::InvalidPlan { .. } | Error::InvalidStep(_) | Error::ProbeHoldsPayments(_) => {
+                Self::input(error.to_string())
+            }
+            Error::ReportExists(_) => Self::input(format!("--out: {error}; name another folder")),
+            Error::Probe(_) | Error::Write { .. } | Error::Json(_) | Error::NoReport(_) => {
+                Self::failed(error.to_string())
+            }
+        }
+    }
+}
+
+/// Appends the digest of a report to the cluster's journal of drills. Returns where it is, in words.
+///
+/// # Errors
+/// The cluster does not take it.
+pub(crate) async fn record(client: &Client, json: &[u8], begun: OffsetDateTime) -> Result<String, Failure> {
+    Ok(format!("its digest is entry {} of {JOURNAL}", files::record(client, json, begun).await?))
+}
 
 /// What the console shows of a report. None: the bytes are no report.
 pub(crate) fn summarise(json: &[u8]) -> Option<tercet_console::Drill> {
@@ -47,67 +61,81 @@ pub(crate) fn summarise(json: &[u8]) -> Option<tercet_console::Drill> {
     })
 }
 
-/// The summary of a report of either kind, when its drill began, and the target for its recovery time.
-pub(crate) fn read(json: &[u8]) -> Result<(Summary, String, Option<f64>), String> {
-    if let Some(report) = RestoreReport::from_json(json) {
-        return Ok((report.summary(json), report.begun, report.targets.rto_ms));
+/// A table of checks.
+pub(crate) fn describe_checks(checks: &[Check]) -> String {
+    let columns = ["", "check", "found", "why it matters", "how to mend it"].map(Column::Text);
+    let row = |check: &Check| {
+        let (Ok(found) | Err(found)) = &check.found;
+        let (is_fine, mend) = if check.is_fine() { ("ok", "") } else { ("NO", check.mend) };
+        [is_fine, &check.what, found, check.why, mend].map(str::to_owned).to_vec()
+    };
+    table(&columns, &checks.iter().map(row).collect::<Vec<_>>())
+}
+
+/// The steps and the verdict, for a terminal.
+pub(crate) fn describe_report(report: &Report) -> String {
+    let columns = [Column::Text("step"), Column::Number("longest wait of a client"), Column::Text("leader")];
+    let row = |step: &StepReport| {
+        let waited = step.rto_ms.map_or("not served".into(), |ms| format!("{ms:.0} ms"));
+        let leader = step.leadership.as_ref().map(Leadership::to_string).unwrap_or_default();
+        vec![step.what.clone(), waited, leader]
+    };
+    let mut text = String::new();
+    if !report.steps.is_empty() {
+        text = table(&columns, &report.steps.iter().map(row).collect::<Vec<_>>()) + "\n";
     }
-    let report = Report::from_json(json)?;
-    Ok((Summary::of(&report, json), report.begun, Some(report.targets.rto.0.as_secs_f64() * 1e3)))
-}
-
-/// The page of a report. None: the bytes are no report.
-pub(crate) fn render(json: &[u8]) -> Option<String> {
-    let restore = RestoreReport::from_json(json).map(|report| report.page());
-    restore.or_else(|| Report::from_json(json).ok().as_ref().map(page::of))
-}
-
-/// Writes the report of a restore drill and its page. Returns the report's bytes.
-///
-/// # Errors
-/// A file cannot be written.
-pub(crate) fn write_restore(out: &Path, report: &mut RestoreReport) -> Result<Vec<u8>, Failure> {
-    report.page_sha256 = Some(write_page(out, &report.page())?);
-    let json = serde_json::to_vec_pretty(report).map_err(|error| Failure::failed(error.to_string()))?;
-    write(out, "report.json", &json)?;
-    Ok(json)
-}
-
-/// Writes report.html, and returns its digest for report.json.
-///
-/// # Errors
-/// The file cannot be written.
-pub(crate) fn write_page(out: &Path, page: &str) -> Result<String, Failure> {
-    write(out, "report.html", page.as_bytes())?;
-    Ok(hex(&sha256(page.as_bytes())))
-}
-
-/// Appends the digest of a report to the cluster's journal of drills. Returns where it is, in words.
-///
-/// # Errors
-/// The cluster does not take it.
-pub(crate) async fn record(client: &Client, json: &[u8], begun: OffsetDateTime) -> Result<String, Failure> {
-    let (summary, ..) = read(json).map_err(Failure::failed)?;
-    let recorded = client.record_drill(summary.to_request(begun)?).await.map_err(|error| {
-        Failure::from(error).while_doing("the report is written, but its digest is not in the cluster")
-    })?;
-    Ok(format!("its digest is entry {} of {JOURNAL}", recorded.receipt.map_or(0, |receipt| receipt.seq)))
-}
-
-/// Makes the directory for a report. Before the drill: afterwards it would be too late to find out that there is no place for it.
-pub(crate) fn make_place(dir: &Path) -> Result<(), Failure> {
-    durable::make_dirs(dir, Access::Ordinary)
-        .map_err(|error| Failure::failed(format!("{}: {error}", dir.display())))?;
-    if dir.join("report.json").exists() {
-        return Err(Failure::input(format!(
-            "--out: {} holds a report already; name another folder",
-            dir.display()
-        )));
+    for (step, seen) in report.externals() {
+        text += &format!("\n{}\n{IS_EXTERNAL}\n{}\n", printable(&step.what), describe_witnessed(seen));
     }
-    Ok(())
+    text + &report.conclusion()
 }
 
-pub(crate) fn write(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), Failure> {
-    let path = dir.join(name);
-    durable::write(&path, bytes).map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
+fn describe_witnessed(seen: &Witnessed) -> String {
+    let shown = |names: &[&'static str], rows: Vec<Vec<String>>| {
+        let column = |(at, name)| if at == 0 { Column::Text(name) } else { Column::Number(name) };
+        let columns: Vec<Column> = names.iter().copied().enumerate().map(column).collect();
+        if rows.is_empty() { String::new() } else { table(&columns, &rows) + "\n" }
+    };
+    shown(&Witnessed::STAGES, seen.stage_rows()) + &shown(&Witnessed::LATENCY, seen.latency_rows())
+}
+
+/// The steps, the figures and the verdict, for a terminal.
+pub(crate) fn describe_restore(report: &RestoreReport) -> String {
+    let rows: Vec<_> =
+        report.steps.iter().map(|step| vec![step.what.clone(), duration(step.lasts_ms)]).collect();
+    let [rto, rpo] = [report.rto_ms, report.rpo_ms].map(|ms| ms.map_or("unknown".into(), duration));
+    let missing = report.missing.map_or_else(
+        || "; the loss was not measured against the cluster".to_owned(),
+        |count| format!("; the cluster had {}", counted(count, "more entry", "more entries")),
+    );
+    let unreadable = report.unreadable.map_or_else(String::new, |count| {
+        format!("\nPARTIAL: {} lost in a hole of the log", counted(count, "entry is", "entries are"))
+    });
+    let not_tested: String = report.not_tested.sentences().map(|line| line + "\n").collect();
+    format!(
+        "the backup of cluster {} in {}\n{}\nRTO: {rto}, until one node's directory was ready\nRPO: {rpo}, the age of the newest point{}{unreadable}\n{not_tested}drill {}: {}",
+        report.cluster_id,
+        printable(&report.backup),
+        table(&[Column::Text("step"), Column::Number("time")], &rows),
+        missing,
+        report.id,
+        printable(&report.verdict)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_console_lists_and_shows_the_report() {
+        let mut report = RestoreReport::begin(OffsetDateTime::UNIX_EPOCH);
+        (report.rto_ms, report.targets.rto_ms) = (Some(2_000.0), Some(3_000.0));
+        report.conclude(&[Check { what: "chains".into(), found: Err("<b>".into()), why: "", mend: "" }]);
+        let json = serde_json::to_vec(&report).expect("JSON");
+        let listed = summarise(&json).expect("a report");
+        assert_eq!((listed.id, listed.recovery_ms, listed.target_ms), (report.id, Some(2_000), Some(3_000)));
+        let page = files::render(&json).expect("a page");
+        assert!(page.contains("failed: &lt;b&gt;") && !page.contains("<b>"), "{page}");
+    }
 }

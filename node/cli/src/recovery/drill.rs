@@ -1,46 +1,30 @@
 //! `tercet drill`: rehearses failures, and proves afterwards what happened.
 //!
-//! | module | purpose |
-//! |---|---|
-//! | `plan` | the drill's file |
-//! | `outlook` | what a step would do, by what the nodes say: for checks, and for drills that only observe |
-//! | `probe` | a client that appends every few milliseconds, and knows what it was told |
-//! | `live` | imposes the faults and watches over the drill |
-//! | `external`, `witness`, `presence` | watches a fault that people cause: asks the nodes, follows the stages, tells who is gone |
-//! | `report`, `page` | the report as JSON and as a page with a picture |
-//! | `verify` | checks a report and its page against the cluster |
-//! | `restore` | the report of `tercet restore drill` |
-//!
-//! Invariants: a drill ends what it has begun: its faults and its operation, also when it is aborted; if this process dies, the nodes end
-//! the faults themselves within 6 s, and the operation within 30 s; it never changes where leadership belongs; nothing is imposed if a
-//! check fails; an external fault is only watched.
+//! Invariant: nothing is imposed if a check fails.
 
-mod external;
-pub(crate) mod live;
-mod outlook;
-mod presence;
-mod probe;
+mod terminal;
 mod verify;
-mod witness;
 
 use std::path::PathBuf;
 
 use clap::builder::Resettable;
 use clap::{Args, Subcommand};
+use tercet_drills::checks::Check;
+use tercet_drills::files::{make_place, write_report};
+use tercet_drills::people::People;
+use tercet_drills::plan::{Drill, Mode};
+use tercet_drills::report::Report;
+use tercet_drills::{live, outlook, views};
 use tercet_ledger::access::Table;
 use tercet_proto::client::Client;
 use time::OffsetDateTime;
 
+use self::terminal::{Terminal, interrupted};
 use crate::common::approvals::{ApprovalArgs, call, who_in};
-use crate::common::checks::{self, Check};
 use crate::common::connect::EndpointArgs;
-use crate::common::drills::people::People;
-use crate::common::drills::plan::{Drill, Mode};
-use crate::common::drills::report::Report;
-use crate::common::drills::{make_place, page, record, write, write_page};
+use crate::common::drills::{describe_checks, describe_report, record};
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{notice, print};
-use crate::common::views;
 
 /// `tercet drill`
 #[derive(Debug, Subcommand)]
@@ -148,8 +132,9 @@ async fn check(args: CheckArgs) -> Result<(), Failure> {
     let (client, who) = (args.endpoint.connect()?, args.endpoint.certs().map(who_in).transpose()?);
     let (safety, views) = outlook::look(&client).await?;
     let checks =
-        outlook::all(&client, &drill, &safety, &views, who.as_ref(), OffsetDateTime::now_utc()).await?;
-    print(&checks::describe(&checks))?;
+        outlook::all(&client, &Terminal, &drill, &safety, &views, who.as_ref(), OffsetDateTime::now_utc())
+            .await?;
+    print(&describe_checks(&checks))?;
     print(&format!("an approval of this file is for {:?}", drill.operation()))?;
     ensure_fit(&drill, &checks)?;
     let stops = outlook::stops(&drill, &safety, &views, outlook::probe_group(&client, &drill).await);
@@ -171,8 +156,8 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     let (client, who) = (args.endpoint.connect()?, args.endpoint.certs().map(who_in).transpose()?);
     let begun = OffsetDateTime::now_utc();
     let (safety, views) = outlook::look(&client).await?;
-    let checks = outlook::all(&client, &drill, &safety, &views, who.as_ref(), begun).await?;
-    print(&checks::describe(&checks))?;
+    let checks = outlook::all(&client, &Terminal, &drill, &safety, &views, who.as_ref(), begun).await?;
+    print(&describe_checks(&checks))?;
     let is_fit = checks.iter().all(Check::is_fine);
     let begins = call("SetOperation", &live::beginning(&drill, 0))?;
     let Some(approved) = args.approval.client(&args.endpoint, client.clone(), vec![begins.clone()]).await?
@@ -190,15 +175,13 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     let out = args.out.unwrap_or_else(|| PathBuf::from(&report.id));
     make_place(&out)?;
     if is_run {
-        live::run(&approved, &drill, table.as_ref(), &mut report).await?;
+        live::run(&approved, &Terminal, &drill, table.as_ref(), &mut report).await?;
         report.salvage = report.current_salvage(&client).await;
     }
     report.conclude(&drill, is_fit);
-    report.page_sha256 = Some(write_page(&out, &page::of(&report))?);
-    let json = report.to_json()?;
-    write(&out, "report.json", &json)?;
+    let json = write_report(&out, &mut report)?;
     // Whatever becomes of the output, the cluster gets the digest.
-    let shown = print(&report.describe());
+    let shown = print(&describe_report(&report));
     let recorded = match report.externals().next() {
         None => record(&client, &json, begun).await?,
         Some(_) => record_external(&client, &report, &json, begun).await?,
@@ -233,7 +216,7 @@ async fn record_external(
 ) -> Result<String, Failure> {
     let recorded = tokio::select! {
         recorded = record(client, json, begun) => recorded,
-        why = live::interrupted() => {
+        why = interrupted() => {
             Err(Failure::new(Exit::Unknown, format!("the report is written, but its digest may not be in the cluster: {why}")))
         }
     };

@@ -8,20 +8,20 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_base::input;
 use tercet_clearing::Notice;
+use tercet_drills::checks;
 use tercet_health::{Safety, sites_without};
+use tercet_ledger::access::unmatched::{self, Unmatched};
+use tercet_ledger::access::{Act, Table, forcing_line};
 use tercet_proto::client::Client;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use crate::common::approvals::{ApprovalArgs, call, who_in};
-use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{even_unread, notice, notify, print};
 use crate::common::views::{NodeView, ask_all, gather};
-use tercet_ledger::access::unmatched::{self, Unmatched};
-use tercet_ledger::access::{Act, Table, forcing_line};
 
 /// How long a table may take to reach every site, and the pause between two looks.
 const SPREAD_PATIENCE: Duration = Duration::from_secs(3);

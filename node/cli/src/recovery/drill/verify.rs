@@ -8,12 +8,12 @@ use std::path::Path;
 use serde::Deserialize;
 use tercet_base::input;
 use tercet_clearing::Notice;
+use tercet_drills::files::{JOURNAL, read};
+use tercet_drills::report::{Report, Summary};
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 
 use crate::common::connect::EndpointArgs;
-use crate::common::drills::report::{Report, Summary};
-use crate::common::drills::{JOURNAL, read};
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{hex, notify, print, printable, utc};
 
@@ -102,7 +102,7 @@ fn check_page(path: &Path, json: &[u8]) -> Result<bool, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::drills::render;
+    use tercet_drills::files::render;
 
     /// These reports were written by release 0.3.0. Do not regenerate them.
     #[test]

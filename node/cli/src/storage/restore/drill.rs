@@ -10,6 +10,9 @@ use clap::Args;
 use tercet_backup::{EpochName, Holes, Repository};
 use tercet_clearing::Notice;
 use tercet_clearing::overrides::Doubt;
+use tercet_drills::checks::Check;
+use tercet_drills::files::{make_place, write_restore};
+use tercet_drills::restore::{Journal, RestoreReport, Step, Targets};
 use tercet_proto::topology::Topology;
 use tercet_storage::cipher::{Key, WrappingKeys};
 use time::OffsetDateTime;
@@ -24,11 +27,9 @@ use super::successor::Successor;
 use super::target::Target;
 use super::{build, chains, choose};
 use crate::common::anyway::AnywayArgs;
-use crate::common::checks::Check;
 use crate::common::connect::EndpointArgs;
 use crate::common::doubted::stop_unless;
-use crate::common::drills::restore::{Journal, RestoreReport, Step, Targets};
-use crate::common::drills::{make_place, record, write_restore};
+use crate::common::drills::{describe_restore, record};
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, notify, print, utc};
@@ -134,7 +135,7 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
         print(&serde_json::to_string(&report).map_err(|error| Failure::failed(error.to_string()))?)?;
     } else {
         let digest = recorded.as_deref().unwrap_or("no cluster has its digest");
-        print(&format!("{}\n{}: {digest}", report.describe(), out.join("report.json").display()))?;
+        print(&format!("{}\n{}: {digest}", describe_restore(&report), out.join("report.json").display()))?;
     }
     if has_failed {
         return Err(Failure::new(Exit::Verification, format!("drill {}: {}", report.drill, report.verdict)));

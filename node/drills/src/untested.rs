@@ -3,23 +3,23 @@
 use serde::{Deserialize, Serialize};
 
 /// The verdict of a drill that has met its targets.
-pub(crate) const PASSED: &str = "passed";
+pub const PASSED: &str = "passed";
 
 /// For each target, why it was not tested. None: it was tested, or there is no such target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NotTested {
-    pub(crate) rto: Option<String>,
-    pub(crate) rpo: Option<String>,
+pub struct NotTested {
+    pub rto: Option<String>,
+    pub rpo: Option<String>,
 }
 
 impl NotTested {
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.rto.is_none() && self.rpo.is_none()
     }
 
     /// Adds the names of these targets to the verdict of a drill that has passed. The console recognises the added words.
-    pub(crate) fn qualify(&self, verdict: String) -> String {
+    pub fn qualify(&self, verdict: String) -> String {
         let targets = match (&self.rto, &self.rpo) {
             (None, None) => return verdict,
             (Some(_), None) => "RTO target was",
@@ -34,7 +34,7 @@ impl NotTested {
     }
 
     /// A sentence for each such target.
-    pub(crate) fn sentences(&self) -> impl Iterator<Item = String> {
+    pub fn sentences(&self) -> impl Iterator<Item = String> {
         [("RTO", &self.rto), ("RPO", &self.rpo)]
             .into_iter()
             .filter_map(|(name, why)| Some(format!("The {name} target was not tested: {}.", why.as_ref()?)))

@@ -4,17 +4,16 @@
 
 use tercet_proto::roles::GroupRole;
 use tercet_proto::v1;
+use tercet_proto::views::{NodeView, groups, leader_of};
 use tercet_proto::views::{group_of, newest_epoch};
 
-use crate::common::views::{NodeView, groups, leader_of};
-
 /// A node has lost contact after this time, which is three heartbeats on the longest lines.
-pub(super) const UNHEARD_MS: u64 = 1_500;
+pub(crate) const UNHEARD_MS: u64 = 1_500;
 /// A leader that is cut off misses everybody. So its word counts only while it has heard a majority more recently than that.
 const TRUSTED_MS: u64 = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Presence {
+pub(crate) enum Presence {
     /// It answers, and is in contact with the leader of every group.
     Present,
     /// It answers, and no leader hears it.
@@ -42,7 +41,7 @@ enum Contact {
 }
 
 /// The leader of a group, if it has a majority.
-pub(super) fn trusted_leader(views: &[NodeView], group: u32) -> Option<(&str, &v1::GroupStatus)> {
+pub(crate) fn trusted_leader(views: &[NodeView], group: u32) -> Option<(&str, &v1::GroupStatus)> {
     leader_of(views, group).filter(|(_, status)| status.without_quorum_ms < TRUSTED_MS)
 }
 
@@ -66,7 +65,7 @@ fn is_led(status: &v1::GroupStatus) -> bool {
     runs && status.without_quorum_ms < UNHEARD_MS
 }
 
-pub(super) fn presence(views: &[NodeView], view: &NodeView) -> Presence {
+pub(crate) fn presence(views: &[NodeView], view: &NodeView) -> Presence {
     let groups = groups(views);
     let contacts: Vec<Contact> = groups.iter().map(|group| contact(views, *group, &view.info)).collect();
     let is_unheard = contacts.iter().all(|contact| matches!(contact, Contact::Lost | Contact::Never));
@@ -94,14 +93,14 @@ pub(super) fn presence(views: &[NodeView], view: &NodeView) -> Presence {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::Presence::*;
     use super::*;
 
     /// The nodes a1, a2, b1, b2 and c1, a letter for each. `L`: it leads. `f`: it follows. `x`: it is off. `c`: it is cut off. `o`: it is
     /// cut off, and has led. `h`: it follows, and does not answer. `n`: it follows a leader that has not heard it yet. `s`: it follows
     /// far behind. `l`: it is a learner. `r`: it follows, and was restarted. `d`: it follows, and its disk is stalled.
-    pub(in super::super) fn cluster(letters: &str) -> Vec<NodeView> {
+    pub(crate) fn cluster(letters: &str) -> Vec<NodeView> {
         let nodes = || (1_u64..).zip(letters.chars());
         let replica = |(node_id, letter)| {
             let last_contact_ms = (letter != 'n').then_some(if "xco".contains(letter) { 5_000 } else { 20 });

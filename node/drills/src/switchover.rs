@@ -3,27 +3,26 @@
 use std::time::Duration;
 
 use tercet_proto::client::{Client, ClientError};
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::views::NodeView;
 
-use crate::common::advice::advised;
-use crate::common::checks;
-use crate::common::exit::Failure;
-use crate::common::views::NodeView;
+use crate::checks;
 
 /// How many times a move is tried, and the pause in between. A successor may die, and the others have to notice.
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// What an operation is to achieve.
-pub(crate) struct Goal {
-    pub(crate) what: String,
-    pub(crate) preference: v1::LeaderPreference,
-    pub(crate) evacuated: Option<String>,
+pub struct Goal {
+    pub what: String,
+    pub preference: v1::LeaderPreference,
+    pub evacuated: Option<String>,
 }
 
 impl Goal {
     /// Leadership belongs to a zone.
-    pub(crate) fn switchover(topology: &v1::TopologyInfo, views: &[NodeView], zone: &str) -> Self {
+    pub fn switchover(topology: &v1::TopologyInfo, views: &[NodeView], zone: &str) -> Self {
         // The topology's order passes over a zone without voters, and this must be refused.
         let first = if zone == topology.preferred_zone && checks::has_voter(views, zone) {
             String::new()
@@ -39,21 +38,22 @@ impl Goal {
     }
 }
 
-/// For each group: who would lead by the goal, or why nobody there can.
+/// For each group: who would lead by the goal, or why nobody there can, as `advise` words the refusal.
 ///
 /// # Errors
 /// The cluster does not answer.
-pub(crate) async fn successors(
+pub async fn successors(
     client: &Client,
     topology: &v1::TopologyInfo,
     goal: &Goal,
-) -> Result<Vec<(u32, Result<String, String>)>, Failure> {
+    advise: impl Fn(&Refusal) -> String,
+) -> Result<Vec<(u32, Result<String, String>)>, ClientError> {
     let mut successors = Vec::new();
     for group in 0..topology.groups {
         let found = match client.move_leader(goal.request(group, true)).await {
             Ok(would) => Ok(would.leader),
-            Err(ClientError::Refused(refusal)) => Err(advised(&refusal.message, &refusal)),
-            Err(error) => return Err(error.into()),
+            Err(ClientError::Refused(refusal)) => Err(advise(&refusal)),
+            Err(error) => return Err(error),
         };
         successors.push((group, found));
     }
@@ -64,7 +64,7 @@ pub(crate) async fn successors(
 ///
 /// # Errors
 /// Why the first group was not moved.
-pub(crate) async fn move_all(
+pub async fn move_all(
     client: &Client,
     topology: &v1::TopologyInfo,
     goal: &Goal,
@@ -88,17 +88,4 @@ async fn move_group(
         }
     }
     client.move_leader(goal.request(group, false)).await
-}
-
-/// Checks that some node is in the zone.
-///
-/// # Errors
-/// There is none.
-pub(crate) fn ensure_zone(topology: &v1::TopologyInfo, zone: &str) -> Result<(), Failure> {
-    let is_known = topology.nodes.iter().any(|node| node.zone == zone);
-    if is_known {
-        Ok(())
-    } else {
-        Err(Failure::input(format!("no node is in a zone {zone:?}; `tercet status` shows the zones")))
-    }
 }

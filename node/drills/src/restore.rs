@@ -5,88 +5,88 @@
 use maud::{Html, html};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tercet_base::hex::encode as hex;
 use tercet_proto::canonical::sha256;
+use tercet_proto::money::format_count;
 use tercet_replica::html::page;
 
-use super::page::{STYLE, check_table, duration, fact_table, figure, target, verdict};
-use super::report::{FORMAT, PASSED, Summary};
-use super::untested::NotTested;
-use crate::common::checks::Check;
-use crate::common::output::{Column, counted, hex, printable, table};
-use crate::money::format_count;
+use crate::checks::Check;
+use crate::page::{STYLE, check_table, duration, fact_table, figure, target, verdict};
+use crate::report::{FORMAT, PASSED, Summary};
+use crate::untested::NotTested;
 
 /// The report. Times are RFC 3339 in UTC.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RestoreReport {
-    pub(crate) format: u32,
+pub struct RestoreReport {
+    pub format: u32,
     /// The key of its entry in the cluster.
-    pub(crate) id: String,
-    pub(crate) drill: String,
-    pub(crate) cluster_id: String,
-    pub(crate) version: String,
-    pub(crate) begun: String,
-    pub(crate) ended: String,
-    pub(crate) backup: String,
+    pub id: String,
+    pub drill: String,
+    pub cluster_id: String,
+    pub version: String,
+    pub begun: String,
+    pub ended: String,
+    pub backup: String,
     /// None: none could be read.
-    pub(crate) point: Option<String>,
-    pub(crate) targets: Targets,
-    pub(crate) checks: Vec<Value>,
-    pub(crate) steps: Vec<Step>,
+    pub point: Option<String>,
+    pub targets: Targets,
+    pub checks: Vec<Value>,
+    pub steps: Vec<Step>,
     /// As they were restored and verified.
-    pub(crate) journals: Vec<Journal>,
+    pub journals: Vec<Journal>,
     /// From the beginning until one node's directory was ready. None: it never was.
-    pub(crate) rto_ms: Option<f64>,
+    pub rto_ms: Option<f64>,
     /// The point's age at the beginning.
-    pub(crate) rpo_ms: Option<f64>,
+    pub rpo_ms: Option<f64>,
     /// The clients' entries that the cluster had at the beginning, and the point lacks. None: they could not be counted.
-    pub(crate) missing: Option<u64>,
+    pub missing: Option<u64>,
     /// The entries that count in the balances, but lie in a hole. None: there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) unreadable: Option<u64>,
-    pub(crate) verdict: String,
+    pub unreadable: Option<u64>,
+    pub verdict: String,
     #[serde(default, skip_serializing_if = "NotTested::is_empty")]
-    pub(crate) not_tested: NotTested,
+    pub not_tested: NotTested,
     /// The digest of report.html, which the digest of this file thereby covers. None: the report is older than 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) page_sha256: Option<String>,
+    pub page_sha256: Option<String>,
 }
 
 /// What a drill is to show. None: it is only measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Targets {
-    pub(crate) rto_ms: Option<f64>,
-    pub(crate) rpo_ms: Option<f64>,
+pub struct Targets {
+    pub rto_ms: Option<f64>,
+    pub rpo_ms: Option<f64>,
 }
 
 /// A step, and how long it took.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Step {
-    pub(crate) what: String,
-    pub(crate) lasts_ms: f64,
+pub struct Step {
+    pub what: String,
+    pub lasts_ms: f64,
 }
 
 /// A restored journal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Journal {
-    pub(crate) name: String,
-    pub(crate) last_seq: u64,
-    pub(crate) chain_hash: String,
+pub struct Journal {
+    pub name: String,
+    pub last_seq: u64,
+    pub chain_hash: String,
 }
 
 impl RestoreReport {
     /// A report without any step yet.
-    pub(crate) fn begin(begun: time::OffsetDateTime) -> Self {
+    pub fn begin(begun: time::OffsetDateTime) -> Self {
         let (format, drill) = (FORMAT, "restore".to_owned());
         let (id, version) = (super::report::id_of(&drill, begun), env!("CARGO_PKG_VERSION").into());
         Self { format, id, drill, version, begun: super::report::rfc3339(begun), ..Self::default() }
     }
 
     /// Judges the drill.
-    pub(crate) fn conclude(&mut self, checks: &[Check]) {
+    pub fn conclude(&mut self, checks: &[Check]) {
         self.ended = super::report::rfc3339(time::OffsetDateTime::now_utc());
         self.checks = checks.iter().map(Check::to_value).collect();
         let missed = |what: &str, found: Option<f64>, target: Option<f64>| {
@@ -103,7 +103,7 @@ impl RestoreReport {
     }
 
     /// Marks the targets that could not have been missed. No point can be older than the history, whose age may be unknown.
-    pub(crate) fn mark_untested(&mut self, history_age_ms: Option<f64>) {
+    pub fn mark_untested(&mut self, history_age_ms: Option<f64>) {
         let is_unmeasured = self.targets.rto_ms.is_some() && self.rto_ms.is_none();
         self.not_tested.rto = is_unmeasured.then(|| "the restore did not finish".into());
         self.not_tested.rpo = self.targets.rpo_ms.and_then(|target| match self.rpo_ms {
@@ -114,47 +114,23 @@ impl RestoreReport {
         });
     }
 
-    pub(crate) fn passed(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.verdict == PASSED
     }
 
     /// None: the bytes are no such report of this version.
-    pub(crate) fn from_json(bytes: &[u8]) -> Option<Self> {
+    pub fn from_json(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok().filter(|report: &Self| report.format == FORMAT)
     }
 
     /// What the cluster keeps of it, once it is written as `json`.
-    pub(crate) fn summary(&self, json: &[u8]) -> Summary {
+    pub fn summary(&self, json: &[u8]) -> Summary {
         let (drill, verdict, report_sha256) = (self.id.clone(), self.verdict.clone(), hex(&sha256(json)));
         Summary { drill, verdict, rto_ms: self.rto_ms, missing: self.missing, report_sha256 }
     }
 
-    /// The steps, the figures and the verdict, for a terminal.
-    pub(crate) fn describe(&self) -> String {
-        let rows: Vec<_> =
-            self.steps.iter().map(|step| vec![step.what.clone(), duration(step.lasts_ms)]).collect();
-        let [rto, rpo] = [self.rto_ms, self.rpo_ms].map(|ms| ms.map_or("unknown".into(), duration));
-        let missing = self.missing.map_or_else(
-            || "; the loss was not measured against the cluster".to_owned(),
-            |count| format!("; the cluster had {}", counted(count, "more entry", "more entries")),
-        );
-        let unreadable = self.unreadable.map_or_else(String::new, |count| {
-            format!("\nPARTIAL: {} lost in a hole of the log", counted(count, "entry is", "entries are"))
-        });
-        let not_tested: String = self.not_tested.sentences().map(|line| line + "\n").collect();
-        format!(
-            "the backup of cluster {} in {}\n{}\nRTO: {rto}, until one node's directory was ready\nRPO: {rpo}, the age of the newest point{}{unreadable}\n{not_tested}drill {}: {}",
-            self.cluster_id,
-            printable(&self.backup),
-            table(&[Column::Text("step"), Column::Number("time")], &rows),
-            missing,
-            self.id,
-            printable(&self.verdict)
-        )
-    }
-
     /// One page of HTML that needs nothing else.
-    pub(crate) fn page(&self) -> String {
+    pub fn page(&self) -> String {
         let note =
             |ms: Option<f64>, is_tested| ms.map_or("no target".into(), |ms| target(&duration(ms), is_tested));
         let counted = if self.missing.is_some() {
@@ -229,15 +205,5 @@ mod tests {
         assert_eq!(verdict(Some(1_000.0), None), "failed: the restore took 2 s, the target is 1 s");
         assert_eq!(verdict(None, Some(5_000.0)), "failed: the newest point's age was 9 s, the target is 5 s");
         assert_eq!(concluded(Err("x is missing".into()), None, None).verdict, "failed: x is missing");
-    }
-
-    #[test]
-    fn the_console_lists_and_shows_the_report() {
-        let report = concluded(Err("<b>".into()), Some(3_000.0), None);
-        let json = serde_json::to_vec(&report).expect("JSON");
-        let listed = crate::common::drills::summarise(&json).expect("a report");
-        assert_eq!((listed.id, listed.recovery_ms, listed.target_ms), (report.id, Some(2_000), Some(3_000)));
-        let page = crate::common::drills::render(&json).expect("a page");
-        assert!(page.contains("failed: &lt;b&gt;") && !page.contains("<b>"), "{page}");
     }
 }

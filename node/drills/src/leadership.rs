@@ -4,27 +4,26 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use tercet_proto::v1;
-
-use crate::common::views::{NodeView, leader_of};
+use tercet_proto::views::{NodeView, leader_of};
 
 /// A node that leads a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Leader {
-    pub(crate) node: String,
-    pub(crate) zone: String,
-    pub(crate) site: String,
+pub struct Leader {
+    pub node: String,
+    pub zone: String,
+    pub site: String,
 }
 
 impl Leader {
     /// None: no node says that it leads this group.
-    pub(crate) fn of(views: &[NodeView], group: u32) -> Option<Self> {
+    pub fn of(views: &[NodeView], group: u32) -> Option<Self> {
         let (name, _) = leader_of(views, group)?;
         let node = &views.iter().find(|view| view.info.name == name)?.info;
         Some(Self { node: node.name.clone(), zone: node.zone.clone(), site: node.site.clone() })
     }
 
-    pub(super) fn to_info(&self) -> v1::NodeInfo {
+    pub(crate) fn to_info(&self) -> v1::NodeInfo {
         let Self { node, zone, site } = self.clone();
         v1::NodeInfo { name: node, zone, site, ..Default::default() }
     }
@@ -39,13 +38,13 @@ impl fmt::Display for Leader {
 /// The leaders at both ends of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Leadership {
+pub struct Leadership {
     /// The group of the probe's journal. The drill measures no other.
-    pub(crate) group: u32,
+    pub group: u32,
     /// None: no leader was seen.
-    pub(crate) before: Option<Leader>,
+    pub before: Option<Leader>,
     /// None: no leader was seen, or the drill was aborted during the step.
-    pub(crate) after: Option<Leader>,
+    pub after: Option<Leader>,
 }
 
 impl fmt::Display for Leadership {

@@ -7,34 +7,35 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
+use tercet_clearing::text::utc;
 use tercet_health::{Class, Group, Safety, Service, Verdict};
 use tercet_proto::v1;
+use tercet_proto::views::{NodeView, groups, leader_of};
 
-use crate::common::output::{Column, table, utc};
-use crate::common::views::{NodeView, groups, leader_of, preference};
+use crate::views::preference;
 
 /// How long a reply of class `geo` may wait. A healthy remote site answers within a few round trips.
 const GEO_WAIT_MS_MAX: u64 = 1_000;
 
 /// One check.
-pub(crate) struct Check {
+pub struct Check {
     /// What is checked.
-    pub(crate) what: String,
+    pub what: String,
     /// What was found. An error is what is in the way.
-    pub(crate) found: Result<String, String>,
+    pub found: Result<String, String>,
     /// Why it matters.
-    pub(crate) why: &'static str,
+    pub why: &'static str,
     /// How to mend it.
-    pub(crate) mend: &'static str,
+    pub mend: &'static str,
 }
 
 impl Check {
     /// Whether nothing is in the way.
-    pub(crate) const fn is_fine(&self) -> bool {
+    pub const fn is_fine(&self) -> bool {
         self.found.is_ok()
     }
 
-    pub(crate) fn to_value(&self) -> Value {
+    pub fn to_value(&self) -> Value {
         let (Ok(found) | Err(found)) = &self.found;
         let Self { what, why, mend, .. } = self;
         json!({ "check": what, "ok": self.is_fine(), "found": found, "why": why, "mend": mend })
@@ -43,7 +44,7 @@ impl Check {
 
 /// All checks. `successors` is the answer of each group's leader to who would lead, `evacuated` the zone that is to be left,
 /// with the state of payments. `own` describes the operation that is to begin: an earlier run of it that has died is not in the way.
-pub(crate) fn checks(
+pub fn checks(
     topology: &v1::TopologyInfo,
     views: &[NodeView],
     successors: &[(u32, Result<String, String>)],
@@ -102,7 +103,7 @@ pub(crate) fn checks(
 }
 
 /// Whether a node of the zone votes in some group.
-pub(crate) fn has_voter(views: &[NodeView], zone: &str) -> bool {
+pub fn has_voter(views: &[NodeView], zone: &str) -> bool {
     views.iter().any(|view| view.info.zone == zone && votes(views, view))
 }
 
@@ -111,28 +112,28 @@ fn votes(views: &[NodeView], view: &NodeView) -> bool {
 }
 
 /// The zone with voters that an earlier `tercet evacuate` has allowed to be stopped.
-pub(crate) fn evacuated(views: &[NodeView]) -> Option<String> {
+pub fn evacuated(views: &[NodeView]) -> Option<String> {
     Some(preference(views).avoided).filter(|zone| has_voter(views, zone))
 }
 
 /// The effect that stops the payments of a journal of the default class.
-pub(crate) const GEO_REFUSED: &str = "class geo is refused";
+pub const GEO_REFUSED: &str = "class geo is refused";
 const GEO_DEGRADED: &str = "class geo is degraded to city, and refused once its budget is spent";
 
 /// The members in a zone.
-pub(crate) fn nodes_of(safety: &Safety, zone: &str) -> BTreeSet<u64> {
+pub fn nodes_of(safety: &Safety, zone: &str) -> BTreeSet<u64> {
     let members = safety.groups.iter().flat_map(|group| &group.members);
     members.filter(|member| member.zone == zone).map(|member| member.id).collect()
 }
 
 /// What stops working while a zone is down, although the cluster goes on.
-pub(crate) fn stops_without(safety: &Safety, zone: &str) -> BTreeSet<&'static str> {
+pub fn stops_without(safety: &Safety, zone: &str) -> BTreeSet<&'static str> {
     let lost = nodes_of(safety, zone);
     safety.groups.iter().filter_map(|group| geo_without(group, &lost)).collect()
 }
 
 /// What becomes of class `geo` in a group that goes on without these nodes. None: it goes on, too.
-pub(crate) fn geo_without(group: &Group, lost: &BTreeSet<u64>) -> Option<&'static str> {
+pub fn geo_without(group: &Group, lost: &BTreeSet<u64>) -> Option<&'static str> {
     match group.service_without(Class::Geo, lost) {
         Service::Accepted | Service::Alone => None,
         Service::AsCity => Some(GEO_DEGRADED),
@@ -142,7 +143,7 @@ pub(crate) fn geo_without(group: &Group, lost: &BTreeSet<u64>) -> Option<&'stati
 }
 
 /// What does not work now, and which zones and nodes the cluster cannot do without.
-pub(crate) fn weaknesses(safety: &Safety, views: &[NodeView]) -> Vec<String> {
+pub fn weaknesses(safety: &Safety, views: &[NodeView]) -> Vec<String> {
     let mut found = Vec::new();
     match Class::ALL.map(|class| safety.service(class)) {
         [city, _] if city.verdict() == Verdict::Refused => found.push(format!("all appends are {city}")),
@@ -163,7 +164,7 @@ pub(crate) fn weaknesses(safety: &Safety, views: &[NodeView]) -> Vec<String> {
 }
 
 /// Whether the cluster can go on without a zone now, and what it would not do.
-pub(crate) fn without(safety: &Safety, zone: &str) -> Check {
+pub fn without(safety: &Safety, zone: &str) -> Check {
     let lost = nodes_of(safety, zone);
     // A leader with a full disk refuses appends now, but an evacuation of its zone ends that.
     let stuck = safety.groups.iter().filter(|group| group.could_place_without(&lost, false) != Some(true));
@@ -179,7 +180,7 @@ pub(crate) fn without(safety: &Safety, zone: &str) -> Check {
 }
 
 /// The groups whose leader is in a zone.
-pub(crate) fn led_from<'v>(views: &'v [NodeView], zone: &'v str) -> impl Iterator<Item = u32> + 'v {
+pub fn led_from<'v>(views: &'v [NodeView], zone: &'v str) -> impl Iterator<Item = u32> + 'v {
     let is_there =
         move |name: &str| views.iter().any(|view| view.info.name == name && view.info.zone == zone);
     groups(views)
@@ -188,7 +189,7 @@ pub(crate) fn led_from<'v>(views: &'v [NodeView], zone: &'v str) -> impl Iterato
 }
 
 /// Like [`without`], after an evacuation: no group may be led from the zone either.
-pub(crate) fn has_left(safety: &Safety, views: &[NodeView], zone: &str) -> Check {
+pub fn has_left(safety: &Safety, views: &[NodeView], zone: &str) -> Check {
     let check = without(safety, zone);
     match led_from(views, zone).next() {
         Some(group) if check.is_fine() => {
@@ -196,16 +197,6 @@ pub(crate) fn has_left(safety: &Safety, views: &[NodeView], zone: &str) -> Check
         }
         _ => check,
     }
-}
-
-pub(crate) fn describe(checks: &[Check]) -> String {
-    let columns = ["", "check", "found", "why it matters", "how to mend it"].map(Column::Text);
-    let row = |check: &Check| {
-        let (Ok(found) | Err(found)) = &check.found;
-        let (is_fine, mend) = if check.is_fine() { ("ok", "") } else { ("NO", check.mend) };
-        [is_fine, &check.what, found, check.why, mend].map(str::to_owned).to_vec()
-    };
-    table(&columns, &checks.iter().map(row).collect::<Vec<_>>())
 }
 
 fn all_fine(troubles: impl Iterator<Item = String>, fine: &str) -> Result<String, String> {

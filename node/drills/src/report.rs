@@ -9,26 +9,27 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tercet_base::hex::encode as hex;
+use tercet_clearing::text::printable;
 use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
+use tercet_recovery::control::ask_all;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
-use super::external::{IS_EXTERNAL, TakenOver, Witnessed};
-use super::leadership::Leadership;
-use super::people::People;
-use super::plan::{Drill, Mode, Targets};
-use super::salvage::{self, Salvage, State};
-use super::untested::NotTested;
-pub(crate) use super::untested::PASSED;
-use crate::common::checks::Check;
-use crate::common::exit::Failure;
-use crate::common::output::{Column, hex, printable, table};
-use crate::common::views;
+use crate::checks::Check;
+use crate::error::Error;
+use crate::external::{TakenOver, Witnessed};
+use crate::leadership::Leadership;
+use crate::people::People;
+use crate::plan::{Drill, Mode, Targets};
+use crate::salvage::{self, Salvage, State};
+use crate::untested::NotTested;
+pub(crate) use crate::untested::PASSED;
 
-pub(crate) const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 1;
 const OBSERVED: &str = "observed: nothing was imposed";
 /// A picture shows this much before a step, and after its last mark.
 const MARGIN_MS: f64 = 500.0;
@@ -37,119 +38,119 @@ const PICTURE_PARTS: usize = 200;
 /// The report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Report {
-    pub(crate) format: u32,
+pub struct Report {
+    pub format: u32,
     /// The drill's name and time: the key of its entry in the cluster.
-    pub(crate) id: String,
-    pub(crate) drill: String,
-    pub(crate) mode: Mode,
-    pub(crate) cluster_id: String,
+    pub id: String,
+    pub drill: String,
+    pub mode: Mode,
+    pub cluster_id: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) cluster_name: Option<String>,
+    pub cluster_name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) people: Option<People>,
-    pub(crate) version: String,
+    pub people: Option<People>,
+    pub version: String,
     /// RFC 3339, UTC.
-    pub(crate) begun: String,
-    pub(crate) ended: String,
-    pub(crate) targets: Targets,
-    pub(crate) checks: Vec<Value>,
-    pub(crate) steps: Vec<StepReport>,
-    pub(crate) probed: Option<Probed>,
+    pub begun: String,
+    pub ended: String,
+    pub targets: Targets,
+    pub checks: Vec<Value>,
+    pub steps: Vec<StepReport>,
+    pub probed: Option<Probed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) takeover: Option<TakenOver>,
+    pub takeover: Option<TakenOver>,
     /// The longest time without an acknowledgement in any step.
-    pub(crate) rto_ms: Option<f64>,
+    pub rto_ms: Option<f64>,
     /// Why it was aborted; empty: it was not.
-    pub(crate) aborted: String,
-    pub(crate) verdict: String,
+    pub aborted: String,
+    pub verdict: String,
     /// Of the drill's takeover, and of every history that was open when the drill ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) salvage: Vec<Salvage>,
+    pub salvage: Vec<Salvage>,
     #[serde(default, skip_serializing_if = "NotTested::is_empty")]
-    pub(crate) not_tested: NotTested,
+    pub not_tested: NotTested,
     /// The digest of report.html, which the digest of this file thereby covers. None: the report is older than 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) page_sha256: Option<String>,
+    pub page_sha256: Option<String>,
 }
 
 /// What a step has done.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StepReport {
-    pub(crate) what: String,
+pub struct StepReport {
+    pub what: String,
     /// Since the drill's beginning.
-    pub(crate) from_ms: f64,
+    pub from_ms: f64,
     /// Until the cluster has recovered from it, or the drill was aborted.
-    pub(crate) lasts_ms: f64,
+    pub lasts_ms: f64,
     /// The longest time without an acknowledgement. It may go on if the drill was aborted. None: nothing was ever acknowledged.
-    pub(crate) rto_ms: Option<f64>,
+    pub rto_ms: Option<f64>,
     /// The ends of that time, since the step's beginning.
-    pub(crate) gap_ms: Option<(f64, f64)>,
-    pub(crate) marks: Vec<Mark>,
-    pub(crate) acknowledged: Picture,
+    pub gap_ms: Option<(f64, f64)>,
+    pub marks: Vec<Mark>,
+    pub acknowledged: Picture,
     /// None: the step is no external fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) external: Option<Witnessed>,
+    pub external: Option<Witnessed>,
     /// The zone that `@leader` stood for. None: the step does not name the leader's zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) leader_zone: Option<String>,
+    pub leader_zone: Option<String>,
     /// None: the report is older than 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) leadership: Option<Leadership>,
+    pub leadership: Option<Leadership>,
     /// Why this fault or switchover says nothing about the target for the recovery time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rto_not_tested: Option<String>,
+    pub rto_not_tested: Option<String>,
 }
 
 /// What the drill's own client has done and was told.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Probed {
-    pub(crate) journal: String,
-    pub(crate) sent: u64,
-    pub(crate) acknowledged: u64,
-    pub(crate) refused: u64,
+pub struct Probed {
+    pub journal: String,
+    pub sent: u64,
+    pub acknowledged: u64,
+    pub refused: u64,
     /// Neither acknowledged nor refused in time.
-    pub(crate) unknown: u64,
+    pub unknown: u64,
     /// Acknowledged, and not in the journal.
-    pub(crate) missing: u64,
+    pub missing: u64,
     /// The last error; empty: there was none.
-    pub(crate) last_error: String,
+    pub last_error: String,
 }
 
 /// Something that happened in a step.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// Since the step's beginning.
-    pub(crate) at_ms: f64,
-    pub(crate) what: String,
+    pub at_ms: f64,
+    pub what: String,
     /// What a node has said about it; empty: nothing.
-    pub(crate) who: String,
+    pub who: String,
 }
 
 /// The number of acknowledgements in equal parts of a time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Picture {
+pub struct Picture {
     /// Since the step's beginning.
-    pub(crate) from_ms: f64,
-    pub(crate) part_ms: f64,
-    pub(crate) counts: Vec<u32>,
+    pub from_ms: f64,
+    pub part_ms: f64,
+    pub counts: Vec<u32>,
 }
 
 impl Picture {
     /// An empty picture from shortly before a step until shortly after the last moment that it has to show.
     #[expect(clippy::cast_precision_loss, reason = "a small constant")]
-    pub(crate) fn around(last_mark_ms: f64) -> Self {
+    pub fn around(last_mark_ms: f64) -> Self {
         let part_ms = (last_mark_ms.max(0.0) + 2.0 * MARGIN_MS) / PICTURE_PARTS as f64;
         Self { from_ms: -MARGIN_MS, part_ms, counts: vec![0; PICTURE_PARTS] }
     }
 
     /// Counts an acknowledgement, if the picture shows its time.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
-    pub(crate) fn count(&mut self, at_ms: f64) {
+    pub fn count(&mut self, at_ms: f64) {
         let part = (at_ms - self.from_ms) / self.part_ms;
         if part >= 0.0
             && let Some(count) = self.counts.get_mut(part as usize)
@@ -160,18 +161,18 @@ impl Picture {
 }
 
 /// The time from one moment to another, which may be earlier, in milliseconds.
-pub(crate) fn ms_between(from: Instant, to: Instant) -> f64 {
+pub fn ms_between(from: Instant, to: Instant) -> f64 {
     let ms = |from: Instant, to: Instant| to.saturating_duration_since(from).as_secs_f64() * 1e3;
     // A tenth of a microsecond is more than the clocks are worth.
     ((ms(from, to) - ms(to, from)) * 1e3).round() / 1e3
 }
 
-pub(crate) fn rfc3339(at: OffsetDateTime) -> String {
+pub fn rfc3339(at: OffsetDateTime) -> String {
     at.format(&Rfc3339).unwrap_or_default()
 }
 
 /// A drill's name and time, and a random part, because two drills may begin in the same second.
-pub(crate) fn id_of(name: &str, begun: OffsetDateTime) -> String {
+pub fn id_of(name: &str, begun: OffsetDateTime) -> String {
     let time = begun.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
     format!("{name}-{}-{:04x}", time.unwrap_or_default(), rand::random::<u16>())
 }
@@ -181,14 +182,14 @@ impl Report {
     ///
     /// # Errors
     /// No node answers.
-    pub(crate) async fn begin(
+    pub async fn begin(
         client: &Client,
         drill: &Drill,
         checks: &[Check],
         begun: OffsetDateTime,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let topology = client.topology().await?;
-        let views = views::ask_all(client, topology.nodes).await;
+        let views = ask_all(client, topology.nodes).await;
         let known = views.iter().filter_map(|view| view.status.as_ref().ok());
         let cluster_id = known.map(|status| status.cluster_id.clone()).find(|id| !id.is_empty());
         Ok(Self {
@@ -217,12 +218,12 @@ impl Report {
     }
 
     /// The day on which the drill began, YYYY-MM-DD.
-    pub(crate) fn business_date(&self) -> String {
+    pub fn business_date(&self) -> String {
         self.begun.chars().take("YYYY-MM-DD".len()).collect()
     }
 
     /// Judges the drill.
-    pub(crate) fn conclude(&mut self, drill: &Drill, is_fit: bool) {
+    pub fn conclude(&mut self, drill: &Drill, is_fit: bool) {
         self.ended = rfc3339(OffsetDateTime::now_utc());
         self.rto_ms = self.steps.iter().filter_map(|step| step.rto_ms).reduce(f64::max);
         targets::mark(drill, self);
@@ -230,29 +231,29 @@ impl Report {
     }
 
     /// Asks the cluster how far salvage is now.
-    pub(crate) async fn current_salvage(&self, client: &Client) -> Vec<Salvage> {
+    pub async fn current_salvage(&self, client: &Client) -> Vec<Salvage> {
         let takeover = self.takeover.as_ref().map(|takeover| (self.cluster_id.as_str(), takeover.epoch));
         salvage::look_up(client, takeover, &self.salvage).await
     }
 
     /// The worst state of salvage. None: nothing was left to salvage.
-    pub(crate) fn reservation(&self) -> Option<State> {
+    pub fn reservation(&self) -> Option<State> {
         self.salvage.iter().map(|one| one.state).max().filter(|state| *state != State::Salvaged)
     }
 
     /// The verdict as people are shown it. The field itself stays `passed`, because programs compare it.
-    pub(crate) fn verdict_in_words(&self) -> String {
+    pub fn verdict_in_words(&self) -> String {
         let reservation = self.reservation().filter(|_| self.verdict == PASSED);
         reservation.map_or_else(|| self.verdict.clone(), |state| format!("{PASSED}: but {}", state.words()))
     }
 
     /// The same with the targets that were not tested, for places that have only one line for the result.
-    pub(crate) fn qualified_verdict(&self) -> String {
+    pub fn qualified_verdict(&self) -> String {
         self.not_tested.qualify(self.verdict_in_words())
     }
 
     /// The cluster, the people and the state of salvage, each with its label.
-    pub(crate) fn audit_facts(&self) -> Vec<(&'static str, String)> {
+    pub fn audit_facts(&self) -> Vec<(&'static str, String)> {
         let id = &self.cluster_id;
         let mut facts = vec![(
             "Cluster",
@@ -305,12 +306,12 @@ impl Report {
     }
 
     /// The steps whose faults people were to cause.
-    pub(crate) fn externals(&self) -> impl Iterator<Item = (&StepReport, &Witnessed)> {
+    pub fn externals(&self) -> impl Iterator<Item = (&StepReport, &Witnessed)> {
         self.steps.iter().filter_map(|step| Some((step, step.external.as_ref()?)))
     }
 
     /// Whether the drill has done what it was to do. Salvage may still be due.
-    pub(crate) fn passed(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.verdict == PASSED || self.verdict == OBSERVED
     }
 
@@ -318,35 +319,22 @@ impl Report {
     ///
     /// # Errors
     /// It cannot be written as JSON.
-    pub(crate) fn to_json(&self) -> Result<Vec<u8>, Failure> {
-        serde_json::to_vec_pretty(self).map_err(|error| Failure::failed(error.to_string()))
+    pub fn to_json(&self) -> Result<Vec<u8>, Error> {
+        Ok(serde_json::to_vec_pretty(self)?)
     }
 
     /// Reads a file.
     ///
     /// # Errors
     /// It is no report of this version.
-    pub(crate) fn from_json(bytes: &[u8]) -> Result<Self, String> {
+    pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
         let report: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         if report.format == FORMAT { Ok(report) } else { Err(format!("it has format {}", report.format)) }
     }
 
-    /// The steps and the verdict, for a terminal.
-    pub(crate) fn describe(&self) -> String {
-        let columns =
-            [Column::Text("step"), Column::Number("longest wait of a client"), Column::Text("leader")];
-        let row = |step: &StepReport| {
-            let waited = step.rto_ms.map_or("not served".into(), |ms| format!("{ms:.0} ms"));
-            let leader = step.leadership.as_ref().map(Leadership::to_string).unwrap_or_default();
-            vec![step.what.clone(), waited, leader]
-        };
+    /// What was lost, who took part, what was not tested, and the verdict: a line for each.
+    pub fn conclusion(&self) -> String {
         let mut text = String::new();
-        if !self.steps.is_empty() {
-            text = table(&columns, &self.steps.iter().map(row).collect::<Vec<_>>()) + "\n";
-        }
-        for (step, seen) in self.externals() {
-            text += &format!("\n{}\n{IS_EXTERNAL}\n{}\n", printable(&step.what), seen.describe());
-        }
         if let Some(takeover) = &self.takeover {
             text += &(takeover.statement() + "\n");
         }
@@ -372,18 +360,18 @@ impl Report {
 /// What the cluster keeps of a report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Summary {
-    pub(crate) drill: String,
-    pub(crate) verdict: String,
-    pub(crate) rto_ms: Option<f64>,
-    pub(crate) missing: Option<u64>,
+pub struct Summary {
+    pub drill: String,
+    pub verdict: String,
+    pub rto_ms: Option<f64>,
+    pub missing: Option<u64>,
     /// Of the file, in hexadecimal.
-    pub(crate) report_sha256: String,
+    pub report_sha256: String,
 }
 
 impl Summary {
     /// Summarises a report that was written as `json`.
-    pub(crate) fn of(report: &Report, json: &[u8]) -> Self {
+    pub fn of(report: &Report, json: &[u8]) -> Self {
         Self {
             drill: report.id.clone(),
             verdict: report.verdict.clone(),
@@ -397,8 +385,8 @@ impl Summary {
     ///
     /// # Errors
     /// It cannot be written as JSON.
-    pub(crate) fn to_request(&self, begun: OffsetDateTime) -> Result<v1::RecordDrillRequest, Failure> {
-        let summary = serde_json::to_vec(self).map_err(|error| Failure::failed(error.to_string()))?;
+    pub fn to_request(&self, begun: OffsetDateTime) -> Result<v1::RecordDrillRequest, Error> {
+        let summary = serde_json::to_vec(self)?;
         let business_date = Date::to_string(&begun.date());
         Ok(v1::RecordDrillRequest { drill: self.drill.clone(), business_date, summary: summary.into() })
     }
@@ -408,9 +396,9 @@ impl Summary {
 mod tests {
     use std::time::Duration;
 
-    use super::super::external::{Latency, Loss, Timed};
-    use super::super::leadership::Leader;
     use super::*;
+    use crate::external::{IS_EXTERNAL, Latency, Loss, Timed};
+    use crate::leadership::Leader;
 
     /// A node's zone is the first letter of its name. An empty name stands for no leader.
     fn led(before: &str, after: &str) -> Option<Leadership> {
@@ -498,7 +486,7 @@ mod tests {
                 Some(TakenOver { epoch: 2, loss: Some(loss), certificate: vec!["<b>".into()], people: None });
             report.conclude(&drill, true);
             assert_eq!(Report::from_json(&report.to_json().unwrap()).unwrap(), report);
-            let page = super::super::page::of(&report);
+            let page = crate::page::of(&report);
             assert!(page.contains(IS_EXTERNAL) && page.contains("&lt;b&gt;") && !page.contains("<b>"));
             report.verdict
         };
@@ -613,7 +601,7 @@ mod tests {
             report.conclude(&drill, true);
             assert_eq!(report.verdict, PASSED);
             assert_eq!(Report::from_json(&report.to_json().unwrap()).unwrap(), report);
-            let (said, page) = (report.describe(), super::super::page::of(&report));
+            let (said, page) = (report.conclusion(), crate::page::of(&report));
             if why.is_empty() {
                 assert!(report.not_tested.is_empty() && said.ends_with(": passed"), "{said}");
                 assert_eq!(said.contains("Step 2 did not test"), steps.len() == 2, "{said}");

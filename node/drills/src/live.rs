@@ -16,19 +16,20 @@ use futures::future::join_all;
 use tercet_ledger::access::Table;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
+use tercet_proto::views::NodeView;
+use tercet_recovery::control::ask_all;
 use time::OffsetDateTime;
-use tokio::signal::unix::{SignalKind, signal};
 
-use super::external::{NOT_OURS, Watch};
-use super::outlook;
-use super::probe::{Probe, locked};
-use crate::common::drills::leadership::{Leader, Leadership};
-use crate::common::drills::plan::{Drill, Kind, Lines, Step};
-use crate::common::drills::report::{Mark, Report, StepReport, ms_between};
-use crate::common::exit::Failure;
-use crate::common::leadership::{Goal, move_all};
-use crate::common::output::notice;
-use crate::common::views::{self, NodeView};
+use crate::error::Error;
+use crate::host::Host;
+use crate::leadership::{Leader, Leadership};
+use crate::outlook;
+use crate::plan::{Drill, Kind, Lines, Step};
+use crate::probe::{Probe, locked};
+use crate::report::{Mark, Report, StepReport, ms_between};
+use crate::switchover::{Goal, move_all};
+use crate::views;
+use crate::watch::{NOT_OURS, Watch};
 
 /// Nodes end a fault after this time unless it is imposed again.
 const FAULT_LASTS_MS: u64 = 6_000;
@@ -68,6 +69,7 @@ struct Present {
 
 struct Run<'r> {
     client: &'r Client,
+    host: &'r dyn Host,
     drill: &'r Drill,
     /// Each step of the drill with real names only, once it has begun.
     resolved: &'r [OnceLock<Step>],
@@ -85,7 +87,7 @@ struct Run<'r> {
 }
 
 /// The request that begins a drill's operation.
-pub(crate) fn beginning(drill: &Drill, operation: u64) -> v1::SetOperationRequest {
+pub fn beginning(drill: &Drill, operation: u64) -> v1::SetOperationRequest {
     v1::SetOperationRequest {
         id: operation,
         what: drill.operation(),
@@ -98,17 +100,19 @@ pub(crate) fn beginning(drill: &Drill, operation: u64) -> v1::SetOperationReques
 ///
 /// # Errors
 /// Another operation is under way, or the cluster does not answer: nothing has been imposed then.
-pub(super) async fn run(
+pub async fn run(
     client: &Client,
+    host: &dyn Host,
     drill: &Drill,
     table: Option<&Table>,
     report: &mut Report,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let before = views::gather_members(client).await?;
     let nodes = before.iter().map(|view| view.info.clone()).collect();
     let resolved = vec![OnceLock::new(); drill.steps.len()];
     let run = Run {
         client,
+        host,
         drill,
         resolved: &resolved,
         topology: v1::TopologyInfo { nodes, ..client.topology().await? },
@@ -134,14 +138,14 @@ impl<'r> Run<'r> {
 
     /// What the members say now.
     async fn gather(&self) -> Vec<NodeView> {
-        views::ask_all(self.client, self.topology.nodes.clone()).await
+        ask_all(self.client, self.topology.nodes.clone()).await
     }
 
     fn watch(&self) -> Option<Arc<Watch<'r>>> {
         locked(&self.watch).clone()
     }
 
-    async fn with_probe(&self, table: Option<&Table>, report: &mut Report) -> Result<(), Failure> {
+    async fn with_probe(&self, table: Option<&Table>, report: &mut Report) -> Result<(), Error> {
         let probe =
             Probe::start(self.client, &self.topology.nodes, self.drill, &report.id, &report.business_date())
                 .await?;
@@ -150,14 +154,14 @@ impl<'r> Run<'r> {
             why = self.guard(&probe) => Err(why),
             why = self.watch_nodes() => Err(why),
             why = self.extend() => Err(why),
-            why = interrupted() => Err(why),
+            why = self.host.interrupted() => Err(why),
             why = self.listen() => Err(why),
             done = self.steps(&probe, &mut report.steps) => done,
         };
         // Before the open answers are awaited: they may need the lines.
         self.heal().await;
         if let Err(why) = carried_out {
-            notice(&format!("tercet: the drill is aborted: {why}"));
+            self.host.say(&format!("the drill is aborted: {why}"));
             report.aborted = why;
             report.steps.extend(self.report(&probe, None));
         }
@@ -167,8 +171,8 @@ impl<'r> Run<'r> {
             (report.takeover, gone) = watch.takeover(self.client, table).await.unzip();
         }
         let finished = tokio::select! {
-            finished = probe.finish(gone) => finished,
-            why = interrupted() => Err(Failure::failed(why)),
+            finished = probe.finish(gone) => finished.map_err(|error| self.host.explain(error)),
+            why = self.host.interrupted() => Err(why),
         };
         match finished {
             Ok((probed, loss)) => {
@@ -176,8 +180,8 @@ impl<'r> Run<'r> {
                 report.takeover.iter_mut().for_each(|takeover| takeover.loss = loss);
             }
             // There is a report all the same.
-            Err(failure) if report.aborted.is_empty() => {
-                report.aborted = format!("nobody knows what is missing: {failure}");
+            Err(why) if report.aborted.is_empty() => {
+                report.aborted = format!("nobody knows what is missing: {why}");
             }
             Err(_) => {}
         }
@@ -204,7 +208,7 @@ impl<'r> Run<'r> {
             };
             let what = if leader_zone.is_some() { format!("the leader's {step}") } else { step.to_string() };
             if step.external().is_none() {
-                notice(&format!("tercet: {what}"));
+                self.host.say(&what);
             }
             *locked(&self.present) =
                 Some(Present { what, leader_zone, leader, begun: Instant::now(), imposed: None });
@@ -237,12 +241,13 @@ impl<'r> Run<'r> {
             let (safety, views) = views::confirmed(self.client, &self.topology.nodes).await;
             let outlook = outlook::Outlook {
                 client: self.client,
+                host: self.host,
                 drill: self.drill,
                 topology: &self.topology,
                 safety: &safety,
                 views: &views,
             };
-            match outlook.of_step(step, Some(group)).await.map_err(|failure| failure.to_string())? {
+            match outlook.of_step(step, Some(group)).await.map_err(|error| self.host.explain(error))? {
                 Ok(_) => {
                     let leader = Leader::of(&views, group);
                     *locked(&self.well) = views;
@@ -279,7 +284,7 @@ impl<'r> Run<'r> {
         let done = match step {
             Step::External(step) => {
                 let begun = locked(&self.present).as_ref().map_or_else(Instant::now, |present| present.begun);
-                let watch = Arc::new(Watch::new(step, begun, locked(&self.well).clone()));
+                let watch = Arc::new(Watch::new(self.host, step, begun, locked(&self.well).clone()));
                 *locked(&self.watch) = Some(Arc::clone(&watch));
                 return watch.run(self.client, probe).await;
             }
@@ -353,7 +358,7 @@ impl<'r> Run<'r> {
         let asked = self.topology.nodes.iter().map(|node| async {
             if let Err(error) = self.client.heal_faults(&self.client.endpoint_of(node), self.operation).await
             {
-                notice(&format!("tercet: {}: {error}; its faults end by themselves", node.name));
+                self.host.say(&format!("{}: {error}; its faults end by themselves", node.name));
             }
         });
         join_all(asked).await;
@@ -367,8 +372,8 @@ impl<'r> Run<'r> {
         }
         match tokio::time::timeout(END_TIMEOUT, self.client.set_operation(self.extension(0))).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => notice(&format!("tercet: the drill's operation ends by itself: {error}")),
-            Err(_) => notice("tercet: the drill's operation ends by itself: no leader answers"),
+            Ok(Err(error)) => self.host.say(&format!("the drill's operation ends by itself: {error}")),
+            Err(_) => self.host.say("the drill's operation ends by itself: no leader answers"),
         }
     }
 
@@ -528,22 +533,6 @@ fn first_election<'h>(events: &[&'h Heard]) -> Vec<(&'h Heard, &'static str)> {
         (events.iter().find(|heard| heard.event.kind == "leader_ready"), "its first entry is placed"),
     ];
     stages.into_iter().filter_map(|(heard, what)| Some((*heard?, what))).collect()
-}
-
-/// Completes when an operator ends this process.
-pub(super) async fn interrupted() -> String {
-    let mut ended = signal(SignalKind::terminate()).ok();
-    let terminated = async {
-        match &mut ended {
-            Some(ended) => ended.recv().await,
-            None => std::future::pending().await,
-        }
-    };
-    tokio::select! {
-        _ = tokio::signal::ctrl_c() => {}
-        _ = terminated => {}
-    }
-    "it was interrupted".into()
 }
 
 #[cfg(test)]

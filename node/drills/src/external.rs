@@ -6,39 +6,39 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tercet_clearing::text::counted;
 use tercet_proto::v1;
 
-use super::people::People;
-use super::span::{Span, duration};
-use super::zone::{LEADER_ZONE, zone_in_words};
-use crate::common::output::{Column, counted, table};
+use crate::people::People;
+use crate::span::{Span, duration};
+use crate::zone::{LEADER_ZONE, zone_in_words};
 
 /// The drill's own client appends, and remembers its answers, for the whole time.
 const WITHIN_MAX: Duration = Duration::from_secs(8 * 3_600);
 
 /// What the report says of every such step.
-pub(crate) const IS_EXTERNAL: &str =
+pub const IS_EXTERNAL: &str =
     "The fault was external: the drill has only watched it, and an abort cannot heal it.";
 
 /// People switch nodes off or cut them off, and bring them back.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct External {
+pub struct External {
     /// The nodes of this zone,
-    pub(crate) zone: Option<String>,
+    pub zone: Option<String>,
     /// or of this site,
     site: Option<String>,
     /// or these.
     nodes: Option<Vec<String>>,
     /// For everything, until they have caught up again.
-    pub(crate) within: Span,
+    pub within: Span,
     /// People also take over at the other nodes, and fail back.
     #[serde(default)]
-    pub(crate) takeover: bool,
+    pub takeover: bool,
 }
 
 impl External {
-    pub(super) fn ensure_valid(&self) -> Result<(), String> {
+    pub(crate) fn ensure_valid(&self) -> Result<(), String> {
         let given = [self.zone.is_some(), self.site.is_some(), self.nodes.is_some()];
         if given.into_iter().filter(|is_given| *is_given).count() != 1 {
             return Err("an external fault hits a zone, a site or nodes: give one of them".into());
@@ -56,14 +56,14 @@ impl External {
     }
 
     /// Whether the step names this node.
-    pub(crate) fn names(&self, node: &v1::NodeInfo) -> bool {
+    pub fn names(&self, node: &v1::NodeInfo) -> bool {
         self.zone.as_ref() == Some(&node.zone)
             || self.site.as_ref() == Some(&node.site)
             || self.nodes.as_ref().is_some_and(|names| names.contains(&node.name))
     }
 
     /// The names that the cluster must have. A node must be left that can tell of the others.
-    pub(crate) fn is_in(&self, members: &[v1::NodeInfo]) -> Result<(), String> {
+    pub fn is_in(&self, members: &[v1::NodeInfo]) -> Result<(), String> {
         let mut names = self.nodes.iter().flatten();
         if let Some(name) = names.find(|name| members.iter().all(|node| node.name != **name)) {
             return Err(format!("no member is called {name:?}"));
@@ -76,7 +76,7 @@ impl External {
     }
 
     /// What is switched off: `zone a`.
-    pub(crate) fn place(&self) -> String {
+    pub fn place(&self) -> String {
         match (&self.zone, &self.site, self.nodes.as_deref().unwrap_or_default()) {
             (Some(zone), ..) => zone_in_words(zone),
             (_, Some(site), _) => format!("site {site}"),
@@ -86,7 +86,7 @@ impl External {
     }
 
     /// The time limit as people write it: `10m`.
-    pub(crate) fn limit(&self) -> String {
+    pub fn limit(&self) -> String {
         match self.within.0.as_millis() {
             ms if ms.is_multiple_of(3_600_000) => format!("{}h", ms / 3_600_000),
             ms if ms.is_multiple_of(60_000) => format!("{}m", ms / 60_000),
@@ -105,48 +105,48 @@ impl fmt::Display for External {
 /// What the drill has seen of such a step.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Witnessed {
+pub struct Witnessed {
     /// The nodes that the step names.
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
     /// The stages that were completed, one after the other.
-    pub(crate) stages: Vec<Timed>,
-    pub(crate) latency: Latencies,
+    pub stages: Vec<Timed>,
+    pub latency: Latencies,
     /// What did not happen as the step says; empty: nothing, unless the drill was aborted.
-    pub(crate) failure: String,
+    pub failure: String,
 }
 
 /// A stage, and how long it took.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Timed {
-    pub(crate) what: String,
+pub struct Timed {
+    pub what: String,
     /// Since the step's beginning.
-    pub(crate) from_ms: f64,
-    pub(crate) lasts_ms: f64,
+    pub from_ms: f64,
+    pub lasts_ms: f64,
 }
 
 /// Of appends of class `city`, by a client that follows the leader. None: it had no acknowledgement in that time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Latencies {
-    pub(crate) before: Option<Latency>,
+pub struct Latencies {
+    pub before: Option<Latency>,
     /// From the fault's beginning until the step's last stage has ended.
-    pub(crate) during: Option<Latency>,
-    pub(crate) after: Option<Latency>,
+    pub during: Option<Latency>,
+    pub after: Option<Latency>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Latency {
-    pub(crate) appends: u64,
-    pub(crate) p50_ms: f64,
-    pub(crate) p99_ms: f64,
-    pub(crate) max_ms: f64,
+pub struct Latency {
+    pub appends: u64,
+    pub p50_ms: f64,
+    pub p99_ms: f64,
+    pub max_ms: f64,
 }
 
 impl Latency {
     /// By the nearest rank, so each figure was measured. None: there is no sample.
-    pub(crate) fn of(mut samples_ms: Vec<f64>) -> Option<Self> {
+    pub fn of(mut samples_ms: Vec<f64>) -> Option<Self> {
         samples_ms.sort_by(f64::total_cmp);
         let at = |percent: usize| samples_ms.get((samples_ms.len() * percent).div_ceil(100).checked_sub(1)?);
         Some(Self { appends: samples_ms.len() as u64, p50_ms: *at(50)?, p99_ms: *at(99)?, max_ms: *at(100)? })
@@ -154,17 +154,17 @@ impl Latency {
 }
 
 impl Witnessed {
-    pub(crate) const STAGES: [&str; 3] = ["stage", "began after", "took"];
-    pub(crate) const LATENCY: [&str; 5] = ["latency", "appends", "median", "p99", "longest"];
+    pub const STAGES: [&str; 3] = ["stage", "began after", "took"];
+    pub const LATENCY: [&str; 5] = ["latency", "appends", "median", "p99", "longest"];
 
     /// The rows below [`Self::STAGES`].
-    pub(crate) fn stage_rows(&self) -> Vec<Vec<String>> {
+    pub fn stage_rows(&self) -> Vec<Vec<String>> {
         let row = |stage: &Timed| vec![stage.what.clone(), duration(stage.from_ms), duration(stage.lasts_ms)];
         self.stages.iter().map(row).collect()
     }
 
     /// The rows below [`Self::LATENCY`].
-    pub(crate) fn latency_rows(&self) -> Vec<Vec<String>> {
+    pub fn latency_rows(&self) -> Vec<Vec<String>> {
         let Latencies { before, during, after } = self.latency;
         let time = |ms: f64| if ms < 100.0 { format!("{ms:.1} ms") } else { duration(ms) };
         let row = |(when, found): (&str, Option<Latency>)| {
@@ -175,51 +175,41 @@ impl Witnessed {
         };
         [("before", before), ("during", during), ("after", after)].map(row).to_vec()
     }
-
-    /// For a terminal.
-    pub(crate) fn describe(&self) -> String {
-        let shown = |names: &[&'static str], rows: Vec<Vec<String>>| {
-            let column = |(at, name)| if at == 0 { Column::Text(name) } else { Column::Number(name) };
-            let columns: Vec<Column> = names.iter().copied().enumerate().map(column).collect();
-            if rows.is_empty() { String::new() } else { table(&columns, &rows) + "\n" }
-        };
-        shown(&Self::STAGES, self.stage_rows()) + &shown(&Self::LATENCY, self.latency_rows())
-    }
 }
 
 /// What a takeover has cost.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TakenOver {
+pub struct TakenOver {
     /// The epoch that it has begun.
-    pub(crate) epoch: u64,
+    pub epoch: u64,
     /// Of the drill's own client. None: its journal could not be read.
-    pub(crate) loss: Option<Loss>,
+    pub loss: Option<Loss>,
     /// What the position certificate says of all clients' entries, line by line.
-    pub(crate) certificate: Vec<String>,
+    pub certificate: Vec<String>,
     /// By the takeover record. None: it could not be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) people: Option<People>,
+    pub people: Option<People>,
 }
 
 /// What the drill's own client was told before the fault, and what is missing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Loss {
-    pub(crate) city_acknowledged: u64,
+pub struct Loss {
+    pub city_acknowledged: u64,
     /// Degraded ones, too.
-    pub(crate) city_missing: u64,
-    pub(crate) geo_acknowledged: u64,
-    pub(crate) geo_missing: u64,
+    pub city_missing: u64,
+    pub geo_acknowledged: u64,
+    pub geo_missing: u64,
     /// From the first missing one's acknowledgement to the last one before the fault.
-    pub(crate) window_ms: f64,
+    pub window_ms: f64,
     /// Acknowledged since the takeover, and missing.
-    pub(crate) later_missing: u64,
+    pub later_missing: u64,
 }
 
 impl Loss {
     /// What is missing although no takeover may give it up, whatever the target.
-    pub(crate) fn broken_promise(&self) -> Option<String> {
+    pub fn broken_promise(&self) -> Option<String> {
         let missing = |count| counted(count, "entry is", "entries are") + " missing";
         match (self.geo_missing, self.later_missing) {
             (0, 0) => None,
@@ -231,7 +221,7 @@ impl Loss {
 
 impl TakenOver {
     /// What was lost, in sentences.
-    pub(crate) fn statement(&self) -> String {
+    pub fn statement(&self) -> String {
         let own = self.loss.map_or("The drill could not count its own losses.".into(), |loss| {
             let window = match loss.city_missing.saturating_add(loss.geo_missing) {
                 0 => String::new(),

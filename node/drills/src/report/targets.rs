@@ -3,11 +3,12 @@
 //! Invariants: a target that was missed counts as tested; a target that was met counts as tested only if the probe's group changed its
 //! leader because of a step.
 
+use tercet_clearing::text::counted;
+
 use super::{Report, StepReport};
-use crate::common::drills::leadership::{Leader, Leadership};
-use crate::common::drills::plan::{Drill, Lines, Span, Step};
-use crate::common::drills::untested::NotTested;
-use crate::common::output::counted;
+use crate::leadership::{Leader, Leadership};
+use crate::plan::{Drill, Lines, Span, Step};
+use crate::untested::NotTested;
 
 const NO_FAULT: &str = "no fault took place";
 const ABORTED: &str = "the drill was aborted before the target could be judged";

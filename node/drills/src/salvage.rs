@@ -6,12 +6,12 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tercet_base::hex::encode as hex;
+use tercet_clearing::text::{counted, utc};
 use tercet_ledger::epoch::Record;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State as Recorded;
-
-use crate::common::output::{counted, hex, utc};
 
 /// A failed drill may have left the cluster without a leader, and must write its report all the same.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// How far a history is salvaged, from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum State {
+pub enum State {
     Salvaged,
     WrittenOff,
     NotTracked,
@@ -28,7 +28,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    pub(crate) const fn words(self) -> &'static str {
+    pub const fn words(self) -> &'static str {
         match self {
             Self::Salvaged => "salvage is done",
             Self::WrittenOff => "salvage was written off, so acknowledged payments may be lost",
@@ -42,11 +42,11 @@ impl State {
 /// The salvage of one abandoned history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Salvage {
+pub struct Salvage {
     /// As in `tercet recovery status`. None: the cluster has not named it.
-    pub(crate) history: Option<String>,
-    pub(crate) state: State,
-    pub(crate) detail: String,
+    pub history: Option<String>,
+    pub state: State,
+    pub detail: String,
 }
 
 impl fmt::Display for Salvage {
@@ -56,14 +56,10 @@ impl fmt::Display for Salvage {
 }
 
 /// The cluster's id and the epoch that a drill's takeover has begun.
-pub(crate) type Takeover<'t> = (&'t str, u64);
+pub type Takeover<'t> = (&'t str, u64);
 
 /// Asks the cluster about the drill's takeover, the histories in `earlier`, and all that are open.
-pub(crate) async fn look_up(
-    client: &Client,
-    takeover: Option<Takeover<'_>>,
-    earlier: &[Salvage],
-) -> Vec<Salvage> {
+pub async fn look_up(client: &Client, takeover: Option<Takeover<'_>>, earlier: &[Salvage]) -> Vec<Salvage> {
     let detail = match tokio::time::timeout(TIMEOUT, client.recovery()).await {
         Ok(Ok(recovery)) => return select(&recovery.histories, takeover, earlier),
         Ok(Err(error)) => error.to_string(),

@@ -25,17 +25,17 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tercet_base::hex::encode as hex;
 use tercet_base::input;
+use tercet_ledger::approval::DRILL;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 use time::{OffsetDateTime, Time, UtcOffset, Weekday};
 
-use super::external::External;
-pub(crate) use super::span::Span;
-use super::zone::{LEADER_ZONE, zone_in_words};
-use crate::common::exit::Failure;
-use crate::common::output::hex;
-use tercet_ledger::approval::DRILL;
+use crate::error::Error;
+use crate::external::External;
+pub(crate) use crate::span::Span;
+use crate::zone::{LEADER_ZONE, zone_in_words};
 
 /// The longest fault. The longest planned operation lasts ten minutes, too.
 const FAULT_MAX: Duration = Duration::from_secs(600);
@@ -45,23 +45,23 @@ const NAME_BYTES_MAX: usize = 32;
 /// A drill.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Drill {
+pub struct Drill {
     /// `[a-z0-9_-]{1,32}`
-    pub(crate) name: String,
+    pub name: String,
     #[serde(default)]
-    pub(crate) mode: Mode,
-    pub(crate) targets: Targets,
+    pub mode: Mode,
+    pub targets: Targets,
     #[serde(default)]
-    pub(crate) blocked: Vec<Blocked>,
+    pub blocked: Vec<Blocked>,
     #[serde(default = "probe")]
-    pub(crate) probe: String,
+    pub probe: String,
     /// The drill is aborted if clients wait for longer.
     #[serde(default = "max_gap")]
-    pub(crate) max_gap: Span,
+    pub max_gap: Span,
     /// A fault may stop the cluster.
     #[serde(default)]
-    pub(crate) expect_outage: bool,
-    pub(crate) steps: Vec<Step>,
+    pub expect_outage: bool,
+    pub steps: Vec<Step>,
     /// Of the file, in hexadecimal.
     #[serde(skip)]
     sha256: String,
@@ -78,7 +78,7 @@ const fn max_gap() -> Span {
 /// Whether a drill imposes anything.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Mode {
+pub enum Mode {
     /// It carries out its steps.
     Live,
     /// It evaluates them.
@@ -89,18 +89,18 @@ pub(crate) enum Mode {
 /// What a drill is to show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Targets {
+pub struct Targets {
     /// The longest time without an acknowledgement.
-    pub(crate) rto: Span,
+    pub rto: Span,
     /// How many acknowledged entries may be missing.
     #[serde(default)]
-    pub(crate) rpo: u64,
+    pub rpo: u64,
 }
 
 /// One step.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(tag = "do", rename_all = "lowercase", deny_unknown_fields)]
-pub(crate) enum Step {
+pub enum Step {
     /// Lines are cut or slow for a while.
     Fault {
         kind: Kind,
@@ -130,14 +130,14 @@ pub(crate) enum Step {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Kind {
+pub enum Kind {
     Cut,
     Slow,
 }
 
 /// The lines that a fault hits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Lines {
+pub enum Lines {
     OfZone(String),
     OfSite(String),
     Between([String; 2]),
@@ -145,7 +145,7 @@ pub(crate) enum Lines {
 
 impl Lines {
     /// Whether the line between two nodes is hit.
-    pub(crate) fn hit(&self, one: &v1::NodeInfo, other: &v1::NodeInfo) -> bool {
+    pub fn hit(&self, one: &v1::NodeInfo, other: &v1::NodeInfo) -> bool {
         match self {
             Self::OfZone(zone) => (one.zone == *zone) != (other.zone == *zone),
             Self::OfSite(site) => (one.site == *site) != (other.site == *site),
@@ -154,7 +154,7 @@ impl Lines {
     }
 
     /// The names that the cluster must have.
-    pub(crate) fn are_in(&self, nodes: &[v1::NodeInfo]) -> Result<(), String> {
+    pub fn are_in(&self, nodes: &[v1::NodeInfo]) -> Result<(), String> {
         let zone = |name: &String| match nodes.iter().any(|node| node.zone == *name) {
             true => Ok(()),
             false => Err(format!("no node is in a zone {name:?}")),
@@ -183,7 +183,7 @@ impl Step {
     ///
     /// # Errors
     /// Not exactly one of `zone`, `site` and `between` is given.
-    pub(crate) fn lines(&self) -> Result<Option<Lines>, String> {
+    pub fn lines(&self) -> Result<Option<Lines>, String> {
         let Self::Fault { zone, site, between, .. } = self else { return Ok(None) };
         match (zone, site, between) {
             (Some(zone), None, None) => Ok(Some(Lines::OfZone(zone.clone()))),
@@ -194,12 +194,12 @@ impl Step {
     }
 
     /// None: the step is no external fault.
-    pub(crate) const fn external(&self) -> Option<&External> {
+    pub const fn external(&self) -> Option<&External> {
         if let Self::External(step) = self { Some(step) } else { None }
     }
 
     /// Whether the step's zone is [`LEADER_ZONE`].
-    pub(crate) fn names_leader_zone(&self) -> bool {
+    pub fn names_leader_zone(&self) -> bool {
         match self {
             Self::Fault { zone, .. } | Self::External(External { zone, .. }) => {
                 zone.as_deref() == Some(LEADER_ZONE)
@@ -209,7 +209,7 @@ impl Step {
     }
 
     /// The step as it is carried out while this zone leads.
-    pub(crate) fn with_leader_in(&self, leader_zone: &str) -> Self {
+    pub fn with_leader_in(&self, leader_zone: &str) -> Self {
         let mut step = self.clone();
         if let Self::Fault { zone, .. } | Self::External(External { zone, .. }) = &mut step
             && self.names_leader_zone()
@@ -273,19 +273,19 @@ impl Drill {
     ///
     /// # Errors
     /// It cannot be read, or what is wrong in it.
-    pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
-        let shown = path.display();
-        let text = input::read_text(path, input::SMALL).map_err(|error| Failure::unreadable(path, &error))?;
-        text.parse().map_err(|why: String| Failure::input(format!("{shown}: {why}")))
+    pub fn load(path: &Path) -> Result<Self, Error> {
+        let text = input::read_text(path, input::SMALL)
+            .map_err(|error| Error::UnreadablePlan { path: path.to_owned(), error })?;
+        text.parse().map_err(|why| Error::InvalidPlan { path: path.to_owned(), why })
     }
 
     /// The steps whose faults people cause.
-    pub(crate) fn externals(&self) -> impl Iterator<Item = &External> {
+    pub fn externals(&self) -> impl Iterator<Item = &External> {
         self.steps.iter().filter_map(Step::external)
     }
 
     /// The drill as the cluster, its audit and whoever approves it know it. It stands for the whole file.
-    pub(crate) fn operation(&self) -> String {
+    pub fn operation(&self) -> String {
         format!("{DRILL}{} sha256:{}", self.name, self.sha256)
     }
 }
@@ -324,7 +324,7 @@ impl Drill {
 /// Hours in which there is no drill: `Mon-Fri 08:00-18:00 +08:00`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Blocked {
+pub struct Blocked {
     text: String,
     days: (Weekday, Weekday),
     hours: (Time, Time),
@@ -378,7 +378,7 @@ fn zone_offset(text: &str) -> Option<UtcOffset> {
 
 impl Blocked {
     /// Whether this moment is blocked. Hours that end before they begin go on over midnight.
-    pub(crate) fn covers(&self, at: OffsetDateTime) -> bool {
+    pub fn covers(&self, at: OffsetDateTime) -> bool {
         let at = at.to_offset(self.offset);
         let (from, to) = self.hours;
         let (time, day) = (at.time(), at.weekday());
@@ -486,11 +486,8 @@ mod tests {
         let call = |site: &str| {
             let steps = format!(r#"{{ do = "fault", kind = "cut", site = "{site}", for = "10s" }}"#);
             let drill = with(&steps, "").unwrap();
-            crate::common::approvals::call(
-                "SetOperation",
-                &crate::recovery::drill::live::beginning(&drill, 7),
-            )
-            .unwrap()
+            let request = prost::Message::encode_to_vec(&crate::live::beginning(&drill, 7));
+            tercet_ledger::approval::Call::of("SetOperation", &request).unwrap()
         };
         assert_eq!(call("west"), call("west"));
         assert_ne!(call("west"), call("east"));
@@ -501,8 +498,9 @@ mod tests {
 
     #[test]
     fn the_drills_that_come_with_tercet_are_valid() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../drills");
-        let files: Vec<_> = std::fs::read_dir(dir).unwrap().flatten().map(|file| file.path()).collect();
+        let dir = env!("CARGO_MANIFEST_DIR");
+        let mut files: Vec<_> = std::fs::read_dir(dir).unwrap().flatten().map(|file| file.path()).collect();
+        files.retain(|file| file.extension().is_some_and(|it| it == "toml") && !file.ends_with("Cargo.toml"));
         assert!(files.len() >= 4);
         for file in files {
             let drill = Drill::load(&file).unwrap_or_else(|failure| panic!("{failure}"));

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use tercet_health::{State, own_state};
 use tercet_proto::v1;
+use tercet_proto::views::{NodeView, groups};
 use tercet_proto::views::{group_of, newest_epoch};
 
-use super::presence::{Presence, UNHEARD_MS, presence, trusted_leader};
-use crate::common::drills::external::External;
-use crate::common::views::{NodeView, groups};
+use crate::external::External;
+use crate::presence::{Presence, UNHEARD_MS, presence, trusted_leader};
 
 /// Latency is measured for this long before people are asked for the fault, and after its last stage.
-pub(super) const STEADY: Duration = Duration::from_secs(2);
+pub(crate) const STEADY: Duration = Duration::from_secs(2);
 /// Another node may be missed for this long: it may only be busy.
 const TOLERATED: Duration = Duration::from_secs(2);
 /// The same while the cluster stops and forms again.
@@ -29,7 +29,7 @@ const TOLERATED_IN_OUTAGE: Duration = Duration::from_secs(5);
 const LAG: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// All named nodes are off or cut off.
     Gone,
     /// The others lead a new epoch.
@@ -45,7 +45,7 @@ pub(super) enum Stage {
 
 /// Why a step ends early.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Stop {
+pub(crate) enum Stop {
     /// No node answers the drill.
     Blind,
     /// Nodes that the step does not name, and how each is missed. None: it was restarted.
@@ -73,7 +73,7 @@ struct Track {
     missed: Option<Duration>,
 }
 
-pub(super) struct Witness<'w> {
+pub(crate) struct Witness<'w> {
     step: &'w External,
     /// What the nodes said before the step.
     before: Vec<NodeView>,
@@ -86,13 +86,13 @@ pub(super) struct Witness<'w> {
     committed: VecDeque<(Duration, Vec<(u32, u64)>)>,
     /// The first look in which a named node was not present, of those that have led to the fault.
     troubled: Option<Duration>,
-    pub(super) reached: Vec<(Stage, Duration)>,
+    pub(crate) reached: Vec<(Stage, Duration)>,
     /// How the named nodes were gone.
-    pub(super) gone: Vec<(String, Presence)>,
+    pub(crate) gone: Vec<(String, Presence)>,
     /// When another node began to be missed, and how.
-    pub(super) strays: Vec<(Duration, (String, Presence))>,
+    pub(crate) strays: Vec<(Duration, (String, Presence))>,
     /// The epoch that a takeover has begun.
-    pub(super) epoch: Option<u64>,
+    pub(crate) epoch: Option<u64>,
 }
 
 fn process_of(status: &v1::NodeStatus) -> (u64, u64) {
@@ -101,7 +101,7 @@ fn process_of(status: &v1::NodeStatus) -> (u64, u64) {
 
 impl<'w> Witness<'w> {
     /// Every look must have the nodes of `before`, in their order.
-    pub(super) fn new(step: &'w External, before: Vec<NodeView>) -> Self {
+    pub(crate) fn new(step: &'w External, before: Vec<NodeView>) -> Self {
         let track = |view: &NodeView| Track {
             name: view.info.name.clone(),
             is_named: step.names(&view.info),
@@ -141,24 +141,24 @@ impl<'w> Witness<'w> {
     }
 
     /// The stage that is awaited. None: all are reached.
-    pub(super) fn next(&self) -> Option<Stage> {
+    pub(crate) fn next(&self) -> Option<Stage> {
         self.stages().get(self.reached.len()).copied()
     }
 
     /// When the last stage was reached.
-    pub(super) fn ended(&self) -> Option<Duration> {
+    pub(crate) fn ended(&self) -> Option<Duration> {
         self.reached.last().filter(|_| self.next().is_none()).map(|(_, at)| *at)
     }
 
     /// When the fault may have begun: a silent node is missed only after a while. None: it was not seen.
-    pub(super) fn onset(&self) -> Option<Duration> {
+    pub(crate) fn onset(&self) -> Option<Duration> {
         let (_, gone) = self.reached.first()?;
         let noticed = self.troubled.map_or(*gone, |troubled| troubled.min(*gone));
         Some(noticed - Duration::from_millis(UNHEARD_MS).min(noticed / 2))
     }
 
     /// Takes in what the nodes say now. Returns whether the step has passed.
-    pub(super) fn look(&mut self, now: Duration, views: &[NodeView]) -> Result<bool, Stop> {
+    pub(crate) fn look(&mut self, now: Duration, views: &[NodeView]) -> Result<bool, Stop> {
         let found: Vec<Presence> = views.iter().map(|view| presence(views, view)).collect();
         self.track(now, views, &found);
         self.ensure_no_other_fault(now, views, &found)?;
@@ -336,8 +336,8 @@ impl<'w> Witness<'w> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::presence::tests::cluster;
     use super::*;
+    use crate::presence::tests::cluster;
 
     const PAUSE: Duration = Duration::from_millis(250);
 

@@ -13,20 +13,19 @@ use tercet_ledger::approval::Call;
 use tercet_ledger::epoch::Record;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
+use tercet_proto::views::NodeView;
+use tercet_recovery::control::ask_all;
 
-use super::presence::Presence;
-use super::probe::{Probe, locked};
-use super::witness::{STEADY, Stage, Stop, Witness};
-use crate::common::drills::external::{External, Latencies, TakenOver, Timed, Witnessed};
-use crate::common::drills::leadership::Leader;
-use crate::common::drills::people::People;
-use crate::common::drills::report::{Mark, ms_between};
-use crate::common::exit::Failure;
-use crate::common::output::notice;
-use crate::common::views::{NodeView, ask_all};
-use crate::recovery::certificate;
+use crate::external::{External, Latencies, TakenOver, Timed, Witnessed};
+use crate::host::Host;
+use crate::leadership::Leader;
+use crate::people::People;
+use crate::presence::Presence;
+use crate::probe::{Probe, locked};
+use crate::report::{Mark, ms_between};
+use crate::witness::{STEADY, Stage, Stop, Witness};
 
-pub(super) const NOT_OURS: &str = "a fault that is not the drill's";
+pub(crate) const NOT_OURS: &str = "a fault that is not the drill's";
 
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// A node whose last answer is older does not answer.
@@ -34,7 +33,8 @@ const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An external step that is under way, or has ended.
-pub(super) struct Watch<'w> {
+pub(crate) struct Watch<'w> {
+    host: &'w dyn Host,
     step: &'w External,
     begun: Instant,
     /// What the nodes said before it.
@@ -46,9 +46,9 @@ pub(super) struct Watch<'w> {
 }
 
 impl<'w> Watch<'w> {
-    pub(super) fn new(step: &'w External, begun: Instant, before: Vec<NodeView>) -> Self {
+    pub(crate) fn new(host: &'w dyn Host, step: &'w External, begun: Instant, before: Vec<NodeView>) -> Self {
         let witness = Mutex::new(Witness::new(step, before.clone()));
-        Self { step, begun, before, latest: Mutex::default(), witness, outcome: Mutex::default() }
+        Self { host, step, begun, before, latest: Mutex::default(), witness, outcome: Mutex::default() }
     }
 
     fn nodes(&self, are_named: bool) -> impl Iterator<Item = &v1::NodeInfo> {
@@ -60,26 +60,26 @@ impl<'w> Watch<'w> {
     }
 
     /// Whether clients are expected to wait, for people to take over.
-    pub(super) fn awaits_takeover(&self) -> bool {
+    pub(crate) fn awaits_takeover(&self) -> bool {
         self.step.takeover && !self.has_ended()
     }
 
     /// Whether the nodes are gone, and are to be given up.
-    pub(super) fn gives_up_operation(&self) -> bool {
+    pub(crate) fn gives_up_operation(&self) -> bool {
         self.step.takeover && !locked(&self.witness).reached.is_empty()
     }
 
     /// Who led this group in the last look.
-    pub(super) fn leader(&self, group: u32) -> Option<Leader> {
+    pub(crate) fn leader(&self, group: u32) -> Option<Leader> {
         Leader::of(&locked(&self.latest), group)
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         locked(&self.outcome).is_some()
     }
 
     /// Whether a takeover has ended the drill's operation.
-    pub(super) fn is_taken_over(&self) -> bool {
+    pub(crate) fn is_taken_over(&self) -> bool {
         locked(&self.witness).epoch.is_some()
     }
 
@@ -87,7 +87,7 @@ impl<'w> Watch<'w> {
     ///
     /// # Errors
     /// Why the drill has to be aborted.
-    pub(super) async fn run(&self, client: &Client, probe: &Probe) -> Result<bool, String> {
+    pub(crate) async fn run(&self, client: &Client, probe: &Probe) -> Result<bool, String> {
         let answers: Vec<_> = self.before.iter().map(|view| Mutex::new((self.begun, view.clone()))).collect();
         let outcome = tokio::select! {
             _ = join_all(answers.iter().map(|answer| keep_asking(client, answer))) => Err(Stop::Blind),
@@ -117,10 +117,10 @@ impl<'w> Watch<'w> {
             }
             if told < Some(reached) && (reached > 0 || now >= STEADY) {
                 for (stage, _) in &witness.reached[told.unwrap_or(0)..] {
-                    notice(&format!("tercet: {}", self.event(*stage)));
+                    self.host.say(&self.event(*stage));
                 }
                 if let Some(request) = witness.next().and_then(|stage| self.request(stage)) {
-                    notice(&format!("tercet: {request}"));
+                    self.host.say(&request);
                 }
                 told = Some(reached);
             }
@@ -208,7 +208,7 @@ impl<'w> Watch<'w> {
     }
 
     /// What was seen until now, and its marks for the step's picture.
-    pub(super) fn report(&self, probe: &Probe) -> (Witnessed, Vec<Mark>) {
+    pub(crate) fn report(&self, probe: &Probe) -> (Witnessed, Vec<Mark>) {
         let (witness, now) = (locked(&self.witness), self.begun.elapsed());
         let ms = |at: Duration| ms_between(self.begun, self.begun + at);
         let (mut stages, mut marks, mut from) = (Vec::new(), Vec::new(), Duration::ZERO);
@@ -238,14 +238,14 @@ impl<'w> Watch<'w> {
     }
 
     /// Tells people that the fault is theirs to end, if the step has not passed.
-    pub(super) fn leave(&self) {
+    pub(crate) fn leave(&self) {
         if locked(&self.witness).ended().is_none() {
-            notice("tercet: the drill cannot heal an external fault: bring back whatever is still off");
+            self.host.say("the drill cannot heal an external fault: bring back whatever is still off");
         }
     }
 
     /// The takeover that has happened, without its loss, and when the nodes were seen gone.
-    pub(super) async fn takeover(
+    pub(crate) async fn takeover(
         &self,
         client: &Client,
         table: Option<&Table>,
@@ -256,12 +256,11 @@ impl<'w> Watch<'w> {
         };
         // The others may still be fenced.
         let survivor = client.endpoint_of(self.nodes(false).next()?);
-        let read = async {
-            let certified = client.only(&survivor, CERTIFICATE_TIMEOUT)?.certificate(epoch).await?;
-            Ok::<_, Failure>((confirmed_by(&certified.record, table), certificate::statements_of(certified)?))
-        };
-        let (people, text) =
-            read.await.unwrap_or_else(|failure| (None, format!("it could not be read: {failure}")));
+        let read = async { client.only(&survivor, CERTIFICATE_TIMEOUT)?.certificate(epoch).await };
+        let described = read.await.map_err(|error| self.host.explain(error.into())).and_then(|certified| {
+            Ok((confirmed_by(&certified.record, table), self.host.describe_certificate(certified)?))
+        });
+        let (people, text) = described.unwrap_or_else(|why| (None, format!("it could not be read: {why}")));
         Some((
             TakenOver { epoch, loss: None, certificate: text.lines().map(str::to_owned).collect(), people },
             gone,
@@ -294,7 +293,7 @@ const fn state(found: Presence) -> &'static str {
     }
 }
 
-pub(super) fn states(nodes: &[(String, Presence)]) -> String {
+pub(crate) fn states(nodes: &[(String, Presence)]) -> String {
     nodes.iter().map(|(name, found)| format!("{name} {}", state(*found))).collect::<Vec<_>>().join("; ")
 }
 

@@ -6,16 +6,16 @@ use std::fmt::Write as _;
 
 use maud::{Html, html};
 use serde_json::Value;
+use tercet_proto::money::format_count;
+use tercet_replica::html::page;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 
-use super::external::{IS_EXTERNAL, TakenOver, Witnessed};
-use super::report::{Mark, Report, StepReport};
-pub(crate) use super::span::duration;
-use super::untested::NotTested;
-use crate::money::format_count;
-use tercet_replica::html::page;
+use crate::external::{IS_EXTERNAL, TakenOver, Witnessed};
+use crate::report::{Mark, Report, StepReport};
+pub(crate) use crate::span::duration;
+use crate::untested::NotTested;
 
 /// A picture's heights in pixels: where its bars begin below the marks' numbers, and its time axis. Widths are in percent.
 const TOP: f64 = 56.0;

@@ -14,18 +14,18 @@ use tercet_proto::v1;
 /// The people behind an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct People {
+pub struct People {
     /// The name in the operator's certificate. None: it is not recorded.
-    pub(crate) operator: Option<String>,
-    pub(crate) approvers: Vec<String>,
+    pub operator: Option<String>,
+    pub approvers: Vec<String>,
     /// Whether the cluster has required and checked the approval.
-    pub(crate) approval_checked: bool,
-    pub(crate) reason: Option<String>,
+    pub approval_checked: bool,
+    pub reason: Option<String>,
 }
 
 impl People {
     /// Reads an approval that the cluster has accepted. None: it does not cover this call.
-    pub(crate) fn of(approval: &v1::Approval, call: &Call, table: Option<&Table>) -> Option<Self> {
+    pub fn of(approval: &v1::Approval, call: &Call, table: Option<&Table>) -> Option<Self> {
         let asked = Asked::parse(&approval.asked).ok().filter(|asked| asked.calls.contains(call))?;
         let signer = |one: &v1::Signature| {
             let certificate = one.certificates.first()?;
@@ -51,7 +51,7 @@ impl People {
     }
 
     /// The operator, the approvers and the reason, as text.
-    pub(crate) fn describe(&self) -> [String; 3] {
+    pub fn describe(&self) -> [String; 3] {
         let approvers = match self.approvers.join(", ") {
             names if names.is_empty() => "nobody".into(),
             names if self.approval_checked => names,

@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
 
-use crate::common::drills::external::{Latency, Loss};
-use crate::common::drills::plan::Drill;
-use crate::common::drills::report::{Picture, Probed, ms_between};
-use crate::common::exit::Failure;
+use crate::error::Error;
+use crate::external::{Latency, Loss};
+use crate::plan::Drill;
+use crate::report::{Picture, Probed, ms_between};
 
 /// The time between two appends.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -53,7 +53,7 @@ struct Acknowledged {
 
 /// What the client was told.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(crate) struct Told {
     /// In the order of their times.
     acknowledged: Vec<Acknowledged>,
     refused: u64,
@@ -63,7 +63,7 @@ pub(super) struct Told {
 }
 
 /// The running client.
-pub(super) struct Probe {
+pub(crate) struct Probe {
     client: Client,
     journal: String,
     drill: String,
@@ -76,7 +76,7 @@ pub(super) struct Probe {
 }
 
 /// Whether a journal is no place for a drill's notes.
-pub(super) fn holds_payments(journal: &v1::Journal) -> bool {
+pub(crate) fn holds_payments(journal: &v1::Journal) -> bool {
     journal.currencies.iter().any(|currency| currency.code != NO_CURRENCY)
 }
 
@@ -85,13 +85,13 @@ impl Probe {
     ///
     /// # Errors
     /// The journal cannot be created, or holds payments.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         client: &Client,
         nodes: &[v1::NodeInfo],
         plan: &Drill,
         drill: &str,
         business_date: &str,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let journal = plan.probe.as_str();
         let found = match client.get_journal(journal, Consistency::Linearizable).await {
             Ok(found) => found,
@@ -99,9 +99,7 @@ impl Probe {
         };
         // The check before the drill has asked any node, which may not have known the journal yet.
         if holds_payments(&found) {
-            return Err(Failure::input(format!(
-                "probe: journal {journal} holds payments; name one that is only for drills"
-            )));
+            return Err(Error::ProbeHoldsPayments(journal.to_owned()));
         }
         let date = if found.days() == v1::DaysRule::Sessions { &found.business_date } else { business_date };
         let from_seq = found.head.map_or(0, |head| head.seq) + 1;
@@ -126,12 +124,12 @@ impl Probe {
     }
 
     /// The group of the journal.
-    pub(super) const fn group(&self) -> u32 {
+    pub(crate) const fn group(&self) -> u32 {
         self.group
     }
 
     /// How many appends were acknowledged in each part of a picture that begins shortly before `begun`, and includes `until_ms`.
-    pub(super) fn picture(&self, begun: Instant, until_ms: f64) -> Picture {
+    pub(crate) fn picture(&self, begun: Instant, until_ms: f64) -> Picture {
         let mut picture = Picture::around(until_ms);
         for one in &locked(&self.told).acknowledged {
             picture.count(ms_between(begun, one.at));
@@ -140,7 +138,7 @@ impl Probe {
     }
 
     /// The latency of the appends that were acknowledged in this time.
-    pub(super) fn latency(&self, time: Range<Instant>) -> Option<Latency> {
+    pub(crate) fn latency(&self, time: Range<Instant>) -> Option<Latency> {
         let took_ms = |one: &Acknowledged| Some(ms_between(one.at, one.at + one.took?));
         let told = locked(&self.told);
         Latency::of(
@@ -149,19 +147,19 @@ impl Probe {
     }
 
     /// Appends only through the client that knows the newest epoch from now on: a city that returns may acknowledge until it is fenced.
-    pub(super) fn keep_to_leader(&self) {
+    pub(crate) fn keep_to_leader(&self) {
         locked(&self.told).keeps_to_leader = true;
     }
 
     /// The time since the last acknowledgement, or since `begun` if there was none after it.
-    pub(super) fn waits_since(&self, begun: Instant) -> Duration {
+    pub(crate) fn waits_since(&self, begun: Instant) -> Duration {
         let last = locked(&self.told).acknowledged.last().map(|one| one.at);
         last.map_or(begun, |last| last.max(begun)).elapsed()
     }
 
     /// The longest time without an acknowledgement that ended after `from`, with its ends. If it goes on, it ends `now`. None: nothing has
     /// been acknowledged at all.
-    pub(super) fn longest_gap(&self, from: Instant, now: Instant) -> Option<(Instant, Instant)> {
+    pub(crate) fn longest_gap(&self, from: Instant, now: Instant) -> Option<(Instant, Instant)> {
         longest_gap(&locked(&self.told).acknowledged, from, now)
     }
 
@@ -170,9 +168,9 @@ impl Probe {
     ///
     /// # Errors
     /// The journal cannot be read.
-    pub(super) async fn finish(self, gone: Option<Instant>) -> Result<(Probed, Option<Loss>), Failure> {
+    pub(crate) async fn finish(self, gone: Option<Instant>) -> Result<(Probed, Option<Loss>), Error> {
         self.stop.send_replace(true);
-        let sent = self.sending.await.map_err(|error| Failure::failed(error.to_string()))?;
+        let sent = self.sending.await?;
         let head = self.client.get_journal(&self.journal, Consistency::Linearizable).await?;
         let to_seq = head.head.map_or(0, |head| head.seq);
         // With its seq: an entry that was lost, and has been salvaged meanwhile, was lost all the same.
@@ -348,7 +346,7 @@ async fn append(
     client.append(request).await
 }
 
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A length of time: `20s`, `250ms`, `2m`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct Span(pub(crate) Duration);
+pub struct Span(pub Duration);
 
 impl TryFrom<String> for Span {
     type Error = String;
@@ -35,7 +35,7 @@ impl fmt::Display for Span {
 }
 
 /// `350 ms`, `2.45 s` or `3 min 5 s`.
-pub(crate) fn duration(ms: f64) -> String {
+pub fn duration(ms: f64) -> String {
     let seconds = (ms / 1e3).round();
     match ms.abs() {
         ..1e3 => format!("{ms:.0} ms"),

@@ -7,24 +7,25 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tercet_health::{Group, Safety};
+use tercet_ledger::access::{Act, Table};
 use tercet_proto::client::Client;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
+use tercet_proto::views::{NodeView, groups, leader_of};
 use time::OffsetDateTime;
 
-use super::external::states;
-use super::presence::{Presence, presence};
-use super::probe;
-use crate::common::checks::{self, Check};
-use crate::common::drills::external::External;
-use crate::common::drills::leadership::Leader;
-use crate::common::drills::plan::{Drill, Kind, Lines, Mode, Step};
-use crate::common::exit::Failure;
-use crate::common::leadership::{Goal, successors};
-use crate::common::views::{self, NodeView, groups, leader_of};
-use crate::recovery::takeover;
-use tercet_ledger::access::{Act, Table};
+use crate::checks::{self, Check};
+use crate::error::Error;
+use crate::external::External;
+use crate::host::Host;
+use crate::leadership::Leader;
+use crate::plan::{Drill, Kind, Lines, Mode, Step};
+use crate::presence::{Presence, presence};
+use crate::probe;
+use crate::switchover::{Goal, successors};
+use crate::views;
+use crate::watch::states;
 
 /// How long a node may take to say what a takeover by it would do.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +38,7 @@ const ALLOW_DRILLS: &str = "allow drills in its topology file: [drills] allow = 
 ///
 /// # Errors
 /// No node answers.
-pub(super) async fn look(client: &Client) -> Result<(Safety, Vec<NodeView>), Failure> {
+pub async fn look(client: &Client) -> Result<(Safety, Vec<NodeView>), Error> {
     let members: Vec<_> = views::gather_members(client).await?.into_iter().map(|view| view.info).collect();
     Ok(views::confirmed(client, &members).await)
 }
@@ -46,20 +47,23 @@ pub(super) async fn look(client: &Client) -> Result<(Safety, Vec<NodeView>), Fai
 ///
 /// # Errors
 /// No node answers.
-pub(super) async fn all(
+pub async fn all(
     client: &Client,
+    host: &dyn Host,
     drill: &Drill,
     safety: &Safety,
     views: &[NodeView],
     who: Option<&Who>,
     now: OffsetDateTime,
-) -> Result<Vec<Check>, Failure> {
+) -> Result<Vec<Check>, Error> {
     let topology = client.topology().await?;
     let mut found = vec![hours(drill, now), nodes(drill, views), journal(client, drill, who).await];
     found.extend(checks::checks(&topology, views, &[], None, None));
     found.push(evacuation(drill, views));
-    let (outlook, group) =
-        (Outlook { client, drill, topology: &topology, safety, views }, probe_group(client, drill).await);
+    let (outlook, group) = (
+        Outlook { client, host, drill, topology: &topology, safety, views },
+        probe_group(client, drill).await,
+    );
     for (number, step) in (1..).zip(&drill.steps) {
         found.push(Check {
             what: format!("step {number}: {step}"),
@@ -90,7 +94,7 @@ fn geo_payments(effects: &[String], expect_outage: bool) -> Check {
 }
 
 /// The group of the probe's journal, if a step depends on it. None also if the journal is still to be made.
-pub(super) async fn probe_group(client: &Client, drill: &Drill) -> Option<u32> {
+pub async fn probe_group(client: &Client, drill: &Drill) -> Option<u32> {
     if !drill.steps.iter().any(Step::names_leader_zone) {
         return None;
     }
@@ -129,7 +133,7 @@ fn evacuation(drill: &Drill, views: &[NodeView]) -> Check {
 }
 
 /// What stops working during the drill, a sentence for each step and effect. `group` is the probe's.
-pub(super) fn stops(drill: &Drill, safety: &Safety, views: &[NodeView], group: Option<u32>) -> Vec<String> {
+pub fn stops(drill: &Drill, safety: &Safety, views: &[NodeView], group: Option<u32>) -> Vec<String> {
     let (mut said, zones) = (Vec::new(), leader_zones(views, group).unwrap_or_default());
     for (number, step) in (1..).zip(&drill.steps) {
         if !matches!(step, Step::Fault { kind: Kind::Cut, .. } | Step::External(_)) {
@@ -234,12 +238,13 @@ fn may_probe(
 }
 
 /// A drill, and the state of the cluster in which its steps are judged.
-pub(super) struct Outlook<'o> {
-    pub(super) client: &'o Client,
-    pub(super) drill: &'o Drill,
-    pub(super) topology: &'o v1::TopologyInfo,
-    pub(super) safety: &'o Safety,
-    pub(super) views: &'o [NodeView],
+pub(crate) struct Outlook<'o> {
+    pub(crate) client: &'o Client,
+    pub(crate) host: &'o dyn Host,
+    pub(crate) drill: &'o Drill,
+    pub(crate) topology: &'o v1::TopologyInfo,
+    pub(crate) safety: &'o Safety,
+    pub(crate) views: &'o [NodeView],
 }
 
 impl Outlook<'_> {
@@ -247,11 +252,11 @@ impl Outlook<'_> {
     ///
     /// # Errors
     /// No node answers.
-    pub(super) async fn of_step(
+    pub(crate) async fn of_step(
         &self,
         step: &Step,
         group: Option<u32>,
-    ) -> Result<Result<String, String>, Failure> {
+    ) -> Result<Result<String, String>, Error> {
         if !step.names_leader_zone() {
             return of_resolved(self, step).await;
         }
@@ -270,12 +275,12 @@ impl Outlook<'_> {
     }
 }
 
-async fn of_resolved(outlook: &Outlook<'_>, step: &Step) -> Result<Result<String, String>, Failure> {
-    let &Outlook { client, drill, topology, safety, views } = outlook;
+async fn of_resolved(outlook: &Outlook<'_>, step: &Step) -> Result<Result<String, String>, Error> {
+    let &Outlook { client, host, drill, topology, safety, views } = outlook;
     Ok(match step {
         Step::Wait { .. } => Ok("nothing changes".into()),
         Step::Fault { kind, .. } => {
-            let lines = step.lines().map_err(Failure::input)?;
+            let lines = step.lines().map_err(Error::InvalidStep)?;
             let Some(lines) = lines else { return Ok(Ok(String::new())) };
             let members: Vec<v1::NodeInfo> = views.iter().map(|view| view.info.clone()).collect();
             match lines.are_in(&members) {
@@ -287,7 +292,7 @@ async fn of_resolved(outlook: &Outlook<'_>, step: &Step) -> Result<Result<String
         }
         Step::External(step) => match (external(safety, views, step, drill.expect_outage), step.takeover) {
             (Ok(_), true) => match views.iter().find(|view| !step.names(&view.info)) {
-                Some(survivor) => takeover_by(client, &survivor.info).await?,
+                Some(survivor) => takeover_by(client, host, &survivor.info).await?,
                 None => Err("no node would be left".into()),
             },
             (found, _) => found,
@@ -296,22 +301,27 @@ async fn of_resolved(outlook: &Outlook<'_>, step: &Step) -> Result<Result<String
             Err(format!("no node is in a zone {to:?}"))
         }
         Step::Switchover { to } => {
-            let found = successors(client, topology, &Goal::switchover(topology, views, to)).await?;
+            let goal = Goal::switchover(topology, views, to);
+            let found = successors(client, topology, &goal, |refusal| host.advise(refusal)).await?;
             let said: Result<Vec<String>, String> = found.into_iter().map(|(_, found)| found).collect();
             said.map(|names| format!("{} would lead", names.join(", ")))
         }
         Step::Takeover { at } => match topology.nodes.iter().find(|node| node.name == *at) {
             None => Err(format!("there is no node {at:?}")),
-            Some(node) => takeover_by(client, node).await?,
+            Some(node) => takeover_by(client, host, node).await?,
         },
     })
 }
 
 /// What a takeover by this node would carry on and give up now.
-async fn takeover_by(client: &Client, node: &v1::NodeInfo) -> Result<Result<String, String>, Failure> {
+async fn takeover_by(
+    client: &Client,
+    host: &dyn Host,
+    node: &v1::NodeInfo,
+) -> Result<Result<String, String>, Error> {
     let asked = client.only(&client.endpoint_of(node), PLAN_TIMEOUT)?;
     let plan = asked.plan_takeover(v1::PlanTakeoverRequest::default()).await;
-    Ok(plan.map(|plan| takeover::outlook(&plan)).map_err(|error| error.to_string()))
+    Ok(plan.map(|plan| host.describe_takeover(&plan)).map_err(|error| error.to_string()))
 }
 
 fn ids(views: &[NodeView], is_meant: impl Fn(&v1::NodeInfo) -> bool) -> BTreeSet<u64> {
@@ -404,8 +414,8 @@ fn cut(safety: &Safety, views: &[NodeView], lines: &Lines) -> Result<String, Str
 
 #[cfg(test)]
 mod tests {
-    use super::super::presence::tests::cluster;
     use super::*;
+    use crate::presence::tests::cluster;
 
     #[test]
     fn a_drill_stops_payments_of_class_geo_only_if_it_expects_an_outage() {
