@@ -7,18 +7,23 @@
 //! - A request is applied completely or not at all.
 //! - Entries are not stored here: a [`Mark`] tells which proposal holds them, and [`entries_of`] rebuilds them from its bytes.
 //!
+//! A module uses only those that stand below it here.
+//!
 //! | module | purpose |
 //! |---|---|
-//! | `command` | encodes proposals, validates requests |
-//! | `rules` | judges entries, and carries them out |
-//! | `journal` | a journal's state: accounts, balances and holds |
-//! | `days` | business dates, sessions and seals |
-//! | `cluster` | the state that belongs to no journal |
-//! | `storage` | how the state is stored: checkpoints, keys, marks and tables |
+//! | `digest` | a hash over the whole state, for tests and checks |
+//! | `checkpoint` | writes the state to the index, and restores it |
+//! | `tally` | a running digest, which replicas compare |
 //! | `hashing` | hashes the entries of a proposal together |
+//! | `days` | reads sessions, and computes the files of business dates |
+//! | `rules` | judges entries, and carries them out |
+//! | `journal` | a journal's state: accounts, balances, holds, sessions and keys |
+//! | `command` | encodes proposals, validates requests |
 //! | `names` | the keys, accounts and participants that an entry names |
-//! | `tally`, `digest` | compare what replicas have made of the log |
+//! | `cluster` | the state that belongs to no journal |
+//! | `storage` | the containers and layouts in which the state is stored |
 
+mod checkpoint;
 mod cluster;
 mod command;
 mod days;
@@ -42,6 +47,9 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::{may_follow, may_revise};
 use tercet_proto::v1::HashAlgorithm;
 
+pub use checkpoint::Checkpoint;
+pub use checkpoint::legacy::{Conversion, ConversionError, Unconverted, needs_conversion};
+pub use checkpoint::turn::CheckpointTurn;
 pub use cluster::abandoned::{describe_history, history_id};
 pub use cluster::access::AccessText;
 pub use cluster::operations::{Operation, Operations, Preference};
@@ -49,6 +57,7 @@ pub use cluster::policies::{Policies, Ruling};
 pub use cluster::rebirth::Rebirth;
 pub use cluster::regime::{Degraded, RegimeState, budget_spent, budget_too_small};
 pub use command::HeldReturn;
+pub use command::adoption_batch::{Adoptee, Adoption, AdoptionBatch};
 pub use command::{
     AppendView, Command, CommandView, Commands, Entries, PROPOSAL_VERSION, PreparedCommand, ProposalBuilder,
     ProposalHeader, ProposalView,
@@ -56,39 +65,35 @@ pub use command::{
 pub use days::day_builder::DayBuilder;
 pub use days::day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};
 pub use days::outlook::Opening;
-pub use days::seals::Seal;
-pub use days::{Booking, PositionRow, Session, SessionRecord};
 pub use journal::accounts::Account;
 pub use journal::balances::{Available, AvailablePage};
 pub use journal::balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
+pub use journal::days::{Booking, PositionRow, Session, SessionRecord};
+pub use journal::marks::IndexedEntries;
+pub use journal::marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
 pub use journal::reversals::Undone;
+pub use journal::seals::Seal;
 pub use journal::timeouts::TimeoutPeriod;
 pub use journal::{Head, JOURNALS_AT_ONCE, Journal};
 pub use names::{Name, NameKind, names_of};
-pub use rules::adoption_batch::{Adoptee, Adoption, AdoptionBatch};
 pub use rules::append::EntryOutcome;
 pub use rules::conditions::UnknownName;
 pub use rules::lookalikes::{NamesInFlight, Screened};
 pub use rules::repeated::doubt_refusal;
 pub use rules::timed_holds::{DueHolds, HoldSurvey, TimedHolds};
 pub use rules::wording::RefusedEntry;
-pub use storage::checkpoint::Checkpoint;
-pub use storage::legacy::{Conversion, ConversionError, Unconverted, needs_conversion};
-pub use storage::marks::IndexedEntries;
-pub use storage::marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
 pub use storage::store::{IndexFault, KeyIndex, LedgerError, Pair};
 pub use storage::tables::{NewTable, TableSet, listed_table, listed_tables};
-pub use storage::turn::CheckpointTurn;
 
 use cluster::abandoned::Abandoned;
 use cluster::catalog::Catalog;
 pub use cluster::catalog::{Cluster, OpenedEpoch, Registered, stored_rebirth};
 use hashing::Unchained;
+use journal::keys::Keys;
+use journal::marks::{MarkReader, WHOLE_COMMAND};
 use rules::append::Declined;
 use rules::booking::Effects;
-use storage::keys::Keys;
-use storage::marks::{MarkReader, WHOLE_COMMAND};
-use storage::odd_names::OddNames;
+use rules::odd_names::OddNames;
 use tally::Tally;
 
 use crate::epoch::Epoch;
@@ -232,7 +237,7 @@ struct Batch<'p> {
     /// The entries of the appends that are not applied yet.
     entries: &'p [HashedEntry<'p>],
     /// Their keys.
-    keys: &'p [Option<storage::keys::JournalKey>],
+    keys: &'p [Option<journal::keys::JournalKey>],
     witnesses: &'p [rules::append::Witness<'p>],
     unchained: Vec<Unchained<'p>>,
 }
@@ -383,7 +388,7 @@ impl Ledger {
         &self,
         commands: &[CommandView<'p>],
         entries: &[HashedEntry<'p>],
-    ) -> Vec<Option<storage::keys::JournalKey>> {
+    ) -> Vec<Option<journal::keys::JournalKey>> {
         let (mut keys, mut entries) = (Vec::with_capacity(entries.len()), entries.iter());
         for append in hashing::appends(commands) {
             let journal = self.journal(append.journal());

@@ -38,6 +38,7 @@
 //! adopt entries   kind 28: see adoption.rs
 //! ```
 
+pub(super) mod adoption_batch;
 mod append;
 mod clauses;
 mod view;
@@ -52,12 +53,12 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Agreed;
 use tercet_proto::v1::DurabilityClass;
 
+use self::adoption_batch::AdoptionBatch;
 use super::cluster::catalog::Registered;
 use super::cluster::operations::{Preference, put_preference};
 use super::cluster::policies::put_policy;
 use super::cluster::rebirth::Rebirth;
 use super::cluster::regime::{put_budget, put_text};
-use super::rules::adoption_batch::AdoptionBatch;
 use crate::epoch::Record;
 use crate::placement::{Budget, Class, Policy};
 

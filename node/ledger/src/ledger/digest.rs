@@ -9,10 +9,10 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use tercet_proto::canonical::{Hash, Sha256};
 
 use super::Ledger;
+use super::checkpoint::hold_codec::hold_pair;
+use super::checkpoint::{balance_pair, journal_pairs, mark_pair, open_sessions, session_pair};
 use super::journal::Journal;
-use super::storage::checkpoint::{balance_pair, journal_pairs, mark_pair, open_sessions, session_pair};
 use super::storage::facts::{self, Fact};
-use super::storage::hold_codec::hold_pair;
 use super::storage::kept::{Kept, Stored};
 use super::storage::store::{
     self, LedgerError, Pair, TAG_ACCOUNT, TAG_FATE, TAG_KEY, TAG_MARK, TAG_META, TAG_NET, TAG_POLICIES,

@@ -8,15 +8,26 @@
 //! | `accounts`, `balances` | declared accounts; sums, limits and caps |
 //! | `holds`, `fates`, `timeouts` | open holds, how others have ended, and the time-outs that are set |
 //! | `reversals` | how much of an entry is reversed or returned |
+//! | `days`, `session_cache`, `seals` | the business date and its sessions; stored sessions that were read lately; the seals of dates |
+//! | `settlements` | how far closed sessions are settled, and what may settle them |
+//! | `keys`, `marks` | find an entry by its idempotency key, and by its sequence number |
+//! | `claim_shortcuts` | skips the attempts of a payment that have ended unpaid |
 //! | `options` | amendments, and the last seal |
 //! | `unplaced` | what balances were before entries that are not placed yet |
 
 pub(super) mod accounts;
 pub(super) mod balances;
+pub(super) mod claim_shortcuts;
+pub(super) mod days;
 pub(super) mod fates;
 pub(super) mod holds;
+pub(super) mod keys;
+pub(super) mod marks;
 pub(super) mod options;
 pub(super) mod reversals;
+pub(super) mod seals;
+pub(super) mod session_cache;
+pub(super) mod settlements;
 pub(super) mod timeouts;
 pub(super) mod unplaced;
 
@@ -35,19 +46,19 @@ use self::balances::{
     Available, AvailablePage, BalanceLog, BalancePage, BalanceRow, BalanceSnapshot, Balances, Line,
     SinceCutoff, SnapshotPage,
 };
+use self::claim_shortcuts::ClaimShortcuts;
+use self::days::{Days, Names};
 use self::fates::Fate;
 use self::holds::Holds;
+use self::keys::Keys;
+use self::marks::{MarkReader, Marks};
 use self::options::{Options, Since};
 use self::reversals::Undone;
-use super::days::seals::Seal;
-use super::days::{Days, Names};
-use super::rules::claim_shortcuts::ClaimShortcuts;
-use super::rules::settlements::Stages;
+use self::seals::Seal;
+use self::settlements::Stages;
 use super::storage::facts::Fact;
 use super::storage::hold_rows::HoldRows;
 use super::storage::kept::{Kept, Stored};
-use super::storage::keys::Keys;
-use super::storage::marks::{MarkReader, Marks};
 use super::storage::store::{self, LedgerError, TAG_REVERSAL, VALUE_VERSION};
 use crate::placement::{Class, JournalClass};
 use crate::records::ReservedAccounts;

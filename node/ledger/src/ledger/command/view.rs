@@ -11,6 +11,7 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
+use super::adoption_batch::AdoptionBatch;
 use super::{
     Clause, Command, HAS_CLAUSES, KIND_ADOPT_ENTRIES, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE,
     KIND_CREATE_JOURNAL, KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER,
@@ -25,7 +26,6 @@ use crate::ledger::cluster::operations::read_preference;
 use crate::ledger::cluster::policies::read_policy;
 use crate::ledger::cluster::rebirth::Rebirth;
 use crate::ledger::cluster::regime::{read_budget, read_text};
-use crate::ledger::rules::adoption_batch::AdoptionBatch;
 use crate::placement::Cost;
 
 /// A proposal, read in place.

@@ -9,8 +9,8 @@ use tercet_proto::canonical::{BodyView, BusinessDate, CreationRecord, DayRecord,
 use tercet_proto::v1::entry::Kind;
 
 use super::day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};
+use crate::ledger::journal::marks::Unhashed;
 use crate::ledger::storage::filter::Filter;
-use crate::ledger::storage::marks::Unhashed;
 
 /// A payment has up to five terms. One block in 400 is read in vain.
 const BITS_PER_TERM: usize = 14;

@@ -7,8 +7,8 @@ use std::ops::Range;
 use tercet_proto::canonical::BusinessDate;
 
 use crate::ledger::Ledger;
-use crate::ledger::days::Booking;
 use crate::ledger::journal::Journal;
+use crate::ledger::journal::days::Booking;
 use crate::ledger::storage::store::LedgerError;
 
 impl Journal {

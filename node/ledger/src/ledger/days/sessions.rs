@@ -7,11 +7,11 @@ use std::sync::Arc;
 use tercet_proto::canonical::Reader;
 
 use crate::ledger::Ledger;
-use crate::ledger::days::{PositionRow, Session, SessionRecord};
 use crate::ledger::journal::Journal;
 use crate::ledger::journal::balances::Totals;
+use crate::ledger::journal::days::{PositionRow, Session, SessionRecord};
+use crate::ledger::journal::keys::Keys;
 use crate::ledger::storage::facts::Fact;
-use crate::ledger::storage::keys::Keys;
 use crate::ledger::storage::store::{LedgerError, TAG_SESSION};
 
 /// A participant and a currency. A page begins behind it, whether or not the session has such a row.

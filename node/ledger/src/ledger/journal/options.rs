@@ -10,7 +10,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 
 use super::timeouts::Timeouts;
-use crate::ledger::rules::adoption_batch::Adoption;
+use crate::ledger::command::adoption_batch::Adoption;
 use crate::ledger::storage::store::{self, LedgerError};
 
 const PLAIN_NAMES: u8 = 1;

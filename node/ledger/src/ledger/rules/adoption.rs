@@ -9,13 +9,13 @@
 use tercet_proto::canonical::EntryView;
 use tercet_proto::v1::entry::Kind;
 
-use super::adoption_batch::{Adoptee, Adoption, AdoptionBatch};
 use super::append::{EntryOutcome, Request};
 use super::claims;
 use crate::conversion::RECENT_DATES;
 use crate::ledger::command::Clause;
+use crate::ledger::command::adoption_batch::{Adoptee, Adoption, AdoptionBatch};
 use crate::ledger::journal::Journal;
-use crate::ledger::storage::keys::Keys;
+use crate::ledger::journal::keys::Keys;
 use crate::ledger::storage::store::LedgerError;
 use crate::ledger::{Ledger, Outcome, journal_not_found};
 use crate::payment::Name;

@@ -22,10 +22,10 @@ use super::references::{self, Obstacle, Resolved};
 use super::repeated::Repeated;
 use super::wording::{RefusedEntry, after_earlier_entries};
 use crate::ledger::command::{AppendView, Clause};
-use crate::ledger::days::Booking;
 use crate::ledger::journal::Journal;
+use crate::ledger::journal::days::Booking;
+use crate::ledger::journal::keys::{JournalKey, Keys, READ_AHEAD};
 use crate::ledger::storage::key_record::{CONTENT_BYTES, KeyRecord};
-use crate::ledger::storage::keys::{JournalKey, Keys, READ_AHEAD};
 use crate::ledger::storage::store::LedgerError;
 
 /// The result for one entry of an append.

@@ -16,10 +16,10 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 
-use crate::ledger::days::{Booking, Counts, DayChange};
 use crate::ledger::journal::Journal;
 use crate::ledger::journal::accounts::Account;
 use crate::ledger::journal::balances::{Line, Mark, OpeningsVersion, SinceCutoff};
+use crate::ledger::journal::days::{Booking, Counts, DayChange};
 use crate::ledger::journal::fates::{Fate, VoidDetails};
 use crate::ledger::journal::holds::Hold;
 use crate::ledger::journal::reversals::{Undone, reverse};

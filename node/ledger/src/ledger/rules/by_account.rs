@@ -16,8 +16,8 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
 
 use crate::ledger::journal::Journal;
+use crate::ledger::journal::keys::{Keys, Marker, MarkerKind};
 use crate::ledger::storage::key_record::{CONTENT_BYTES, KeyRecord};
-use crate::ledger::storage::keys::{Keys, Marker, MarkerKind};
 use crate::ledger::storage::store::LedgerError;
 
 type Nets = BTreeMap<Box<str>, i128>;

@@ -13,8 +13,8 @@ use super::references::{OF_A_HOLD, hold_counts, payer_claim};
 use crate::identity::Facts;
 use crate::ledger::Ledger;
 use crate::ledger::journal::Journal;
+use crate::ledger::journal::keys::{JournalKey, Keys, Marker, MarkerKind};
 use crate::ledger::storage::key_record::{CONTENT_BYTES, KeyRecord};
-use crate::ledger::storage::keys::{JournalKey, Keys, Marker, MarkerKind};
 use crate::ledger::storage::store::LedgerError;
 use crate::payment;
 

@@ -9,14 +9,14 @@ use tercet_proto::v1;
 use tercet_proto::v1::fate::State;
 
 use super::by_account::ByAccount;
-use super::settlements::{Changed, Settling};
 use crate::ledger::Ledger;
 use crate::ledger::command::{AppendView, Clause};
-use crate::ledger::days::seals::Seal;
 use crate::ledger::journal::Journal;
 use crate::ledger::journal::fates::Fate;
+use crate::ledger::journal::keys::Keys;
 use crate::ledger::journal::options::Since;
-use crate::ledger::storage::keys::Keys;
+use crate::ledger::journal::seals::Seal;
+use crate::ledger::journal::settlements::{Changed, Settling};
 use crate::ledger::storage::store::{LedgerError, TAG_FATE, TAG_SEAL, TAG_SETTLEMENT};
 use crate::placement::Class;
 

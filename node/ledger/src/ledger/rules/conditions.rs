@@ -12,7 +12,7 @@ use tercet_proto::v1::settlement::Stage;
 use crate::ledger::command::{AppendView, Clause};
 use crate::ledger::journal::Journal;
 use crate::ledger::journal::balances::BalanceRow;
-use crate::ledger::storage::keys::Keys;
+use crate::ledger::journal::keys::Keys;
 use crate::ledger::storage::store::{LedgerError, TAG_SETTLEMENT};
 use crate::likeness::Skeleton;
 use crate::records::CLAIM;

@@ -26,14 +26,14 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
 use super::booking::Target;
-use super::claim_shortcuts::ClaimShortcuts;
 use super::repeated::Repeated;
 use crate::identity::{Repetition, Rule};
 use crate::ledger::Ledger;
 use crate::ledger::command::{AppendView, Clause, HeldReturn};
 use crate::ledger::journal::Journal;
+use crate::ledger::journal::claim_shortcuts::ClaimShortcuts;
+use crate::ledger::journal::keys::{Keys, Marker, MarkerKind};
 use crate::ledger::storage::key_record::{CONTENT_BYTES, KeyRecord};
-use crate::ledger::storage::keys::{Keys, Marker, MarkerKind};
 use crate::ledger::storage::store::LedgerError;
 use crate::payment::{self, Name, Parties};
 use crate::records::fee_marking;

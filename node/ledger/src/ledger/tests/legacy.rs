@@ -7,9 +7,9 @@ use tercet_storage::table::RECORD_BYTES;
 
 use super::facts::{answers, house, live};
 use super::support::{Replica, payment, request};
-use crate::ledger::storage::checkpoint::balance_pair;
+use crate::ledger::checkpoint::balance_pair;
+use crate::ledger::checkpoint::hold_codec::hold_pair;
 use crate::ledger::storage::facts::{self, Fact};
-use crate::ledger::storage::hold_codec::hold_pair;
 use crate::ledger::storage::store::{self, TAG_KEY, TAG_MARK};
 use crate::ledger::{
     CommandView, Conversion, Ledger, LedgerError, NamesInFlight, PreparedCommand, ProposalView, Screened,

@@ -8,7 +8,7 @@ use tercet_proto::refusal::Refusal;
 use tercet_storage::table::PAGE_BYTES;
 
 use super::support::{Replica, payment, request};
-use crate::ledger::storage::odd_names::OddNames;
+use crate::ledger::rules::odd_names::OddNames;
 use crate::ledger::{
     CheckpointTurn, Ledger, NameKind, NamesInFlight, Outcome, PreparedCommand, Screened, listed_tables,
 };

@@ -5,8 +5,8 @@
 use smallvec::SmallVec;
 
 use super::Visit;
+use crate::ledger::journal::keys::{JournalKey, Keys, Marker, MarkerKind};
 use crate::ledger::rules::claim_chain::{self, Chain};
-use crate::ledger::storage::keys::{JournalKey, Keys, Marker, MarkerKind};
 
 /// The names of a payment from one bank to another, with a UETR, a TxId and an EndToEndId.
 const USUAL: usize = 6;

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use crate::ledger::storage::keys::Marker;
+use super::keys::Marker;
 
 /// Fewer generations are quick to walk.
 const GENERATIONS_MIN: u16 = 8;

@@ -16,11 +16,11 @@ use tercet_proto::canonical::{CanonicalError, HashedEntry};
 use tercet_proto::text::spelling::{is_plain, plain_form};
 use tercet_proto::v1::entry::Kind;
 
-use super::store::{self, KeyIndex, LedgerError, Pair, TAG_ODD_KEYS};
+use super::append::EntryOutcome;
 use crate::ledger::cluster::catalog::each;
 use crate::ledger::journal::Journal;
 use crate::ledger::names::{NameKind, names_in};
-use crate::ledger::rules::append::EntryOutcome;
+use crate::ledger::storage::store::{self, KeyIndex, LedgerError, Pair, TAG_ODD_KEYS};
 
 /// A group keeps between one and two times so many of its newest odd keys. A program that pads every key makes them without end.
 const KEYS_KEPT: usize = 100_000;

@@ -13,14 +13,16 @@ use std::sync::Arc;
 use tercet_storage::index::{SortedChanges, Tables};
 use tercet_storage::table::{MarkRow, Row, Seed, TableError};
 
-use super::facts::{self, Fact, FactRows};
-use super::kept::Stored;
-use super::keys::{ALL_IN_TABLES, read_seed_row, seed_row};
-use super::marks::Mark;
-use super::odd_names::OddNames;
-use super::store::{self, KeyIndex, LedgerError, Pair, TAG_KEY, TAG_MARK, TAG_META, TAG_SESSION};
-use super::tables::{KEY_BYTES, MARK_BYTES, Planned, listing};
-use crate::ledger::days::SessionRecord;
+use crate::ledger::journal::days::SessionRecord;
+use crate::ledger::journal::keys::{ALL_IN_TABLES, read_seed_row, seed_row};
+use crate::ledger::journal::marks::Mark;
+use crate::ledger::rules::odd_names::OddNames;
+use crate::ledger::storage::facts::{self, Fact, FactRows};
+use crate::ledger::storage::kept::Stored;
+use crate::ledger::storage::store::{
+    self, KeyIndex, LedgerError, Pair, TAG_KEY, TAG_MARK, TAG_META, TAG_SESSION,
+};
+use crate::ledger::storage::tables::{KEY_BYTES, MARK_BYTES, Planned, listing};
 
 /// A portion of marks or facts ends after so many bytes.
 const BYTES_AT_ONCE: usize = 32 << 20;

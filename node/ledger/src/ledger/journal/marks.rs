@@ -15,10 +15,10 @@ use tercet_proto::v1;
 use tercet_storage::table::MarkRow;
 
 pub use self::indexed::IndexedEntries;
+use super::days::Booking;
 use super::keys::Keys;
-use super::store::{self, LedgerError};
 use crate::ledger::command::{CommandView, Commands, Entries, ProposalView};
-use crate::ledger::days::Booking;
+use crate::ledger::storage::store::{self, LedgerError};
 
 /// Stands in place of an entry's number if the whole command added nothing.
 pub(crate) const WHOLE_COMMAND: u32 = u32::MAX;

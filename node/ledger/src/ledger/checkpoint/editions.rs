@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use tercet_storage::table::{Row, Seed};
 
-use super::facts::{CORRUPT, Fact, FactRows, LENGTH_AT, LONG, VALUE_AT, mark_of};
-use super::kept::Taken;
-use super::keys::Keys;
-use super::store::{LedgerError, TAG_FATE};
+use crate::ledger::journal::keys::Keys;
+use crate::ledger::storage::facts::{CORRUPT, Fact, FactRows, LENGTH_AT, LONG, VALUE_AT, mark_of};
+use crate::ledger::storage::kept::Taken;
+use crate::ledger::storage::store::{LedgerError, TAG_FATE};
 
 /// So many editions are looked for at once. Applying waits meanwhile.
 const NUMBERED_AT_ONCE: usize = 128;

@@ -6,6 +6,18 @@
 //!
 //! A million balances may have changed, and appends must not wait for all of them. So beginning one only marks what belongs to it, and
 //! [`Ledger::fill_checkpoint`] takes that in small portions, between which entries are applied. What changes before its turn comes is saved first.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `turn` | when a replica writes a checkpoint |
+//! | `editions` | numbers the facts that a checkpoint adds, and finds the newest |
+//! | `hold_codec` | the bytes of an open hold |
+//! | `legacy` | converts an index that was written below level 3 |
+
+pub(super) mod editions;
+pub(super) mod hold_codec;
+pub(super) mod legacy;
+pub(super) mod turn;
 
 use std::sync::Arc;
 
@@ -13,29 +25,29 @@ use tercet_proto::canonical::HashedEntry;
 use tercet_proto::v1::entry::Kind;
 use tercet_storage::table::TableError;
 
-use super::editions::NewFacts;
-use super::facts::Fact;
-use super::hold_codec::{encode_hold, load_hold};
-use super::kept::{Stored, Taken};
-use super::keys::Frozen;
-use super::marks::Mark;
-use super::store::{self, KeyIndex, LedgerError, Pair, VALUE_VERSION};
-use super::store::{
+use self::editions::NewFacts;
+use self::hold_codec::{encode_hold, load_hold};
+use self::turn::CheckpointTurn;
+use super::command::adoption_batch::Adoption;
+use super::journal::days::SessionRecord;
+use super::journal::keys::Frozen;
+use super::journal::marks::Mark;
+use super::storage::facts::Fact;
+use super::storage::kept::{Stored, Taken};
+use super::storage::store::{self, KeyIndex, LedgerError, Pair, VALUE_VERSION};
+use super::storage::store::{
     TAG_ACCOUNT, TAG_ADOPTION, TAG_BALANCE, TAG_BALANCE_LOG, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_MARK,
     TAG_META, TAG_NET, TAG_OPTIONS, TAG_POLICIES, TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION,
     TAG_SETTLEMENT, TAG_UNPLACED,
 };
-use super::turn::CheckpointTurn;
 use crate::ledger::Ledger;
 use crate::ledger::cluster::catalog::{Catalog, each};
 use crate::ledger::cluster::policies::Policies;
 use crate::ledger::cluster::regime::RegimeState;
-use crate::ledger::days::SessionRecord;
 use crate::ledger::journal::Journal;
 use crate::ledger::journal::accounts::Accounts;
 use crate::ledger::journal::balances::{BalanceLog, Terms, Totals, split};
 use crate::ledger::journal::holds::Block;
-use crate::ledger::rules::adoption_batch::Adoption;
 use crate::ledger::tally::Tally;
 
 /// How many balances, accounts or holds a checkpoint takes at once, in about a millisecond.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::ledger::days::{Session, SessionRecord};
+use super::days::{Session, SessionRecord};
 use crate::ledger::storage::facts::Fact;
 use crate::ledger::storage::store::LedgerError;
 

@@ -15,8 +15,8 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
 
-use crate::ledger::days::{self, SessionRecord};
-use crate::ledger::journal::accounts::Accounts;
+use super::accounts::Accounts;
+use super::days::{self, SessionRecord};
 use crate::ledger::storage::kept::Stored;
 use crate::ledger::storage::store::{self, LedgerError};
 

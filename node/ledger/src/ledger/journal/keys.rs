@@ -14,12 +14,12 @@ use tercet_proto::limits::MAX_KEY_BYTES;
 use tercet_storage::index::{SortedChanges, Tables};
 use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
 
-use super::facts::{Fact, FactRows};
-use super::key_record::KeyRecord;
-use super::store::{self, KeyIndex, LedgerError, TAG_TABLE};
-use super::table::ByteTable;
-use super::tables::{NewTable, Planned, TableSet, listed_tables, listing};
-use crate::ledger::days::session_cache::SessionCache;
+use super::session_cache::SessionCache;
+use crate::ledger::storage::facts::{Fact, FactRows};
+use crate::ledger::storage::key_record::KeyRecord;
+use crate::ledger::storage::store::{self, KeyIndex, LedgerError, TAG_TABLE};
+use crate::ledger::storage::table::ByteTable;
+use crate::ledger::storage::tables::{NewTable, Planned, TableSet, listed_tables, listing};
 
 /// The keys of so many entries are fetched before the first of them is applied. They stay in the processor's first cache meanwhile.
 pub(crate) const READ_AHEAD: usize = 32;

@@ -2,11 +2,11 @@
 
 use tercet_proto::canonical::{BusinessDate, CanonicalError, Reader};
 
-use super::store::{self, LedgerError, Pair, TAG_HOLD};
 use crate::ledger::cluster::regime::{put_text, read_text};
 use crate::ledger::journal::Journal;
 use crate::ledger::journal::balances::Line;
 use crate::ledger::journal::holds::Hold;
+use crate::ledger::storage::store::{self, LedgerError, Pair, TAG_HOLD};
 
 /// Key text16, expiry date u32 (0: none), postings u8 count, each: debit u8, left u64, account text8, currency 3; its own time-out u32, if any.
 pub(crate) fn encode_hold(journal: &Journal, hold: &Hold) -> Vec<u8> {
