@@ -424,7 +424,7 @@ impl Ledger {
         let admit = |journal: &Journal, effects: &Effects, new: u64| {
             if spends && new > 0 { regime.admit(log_index, effects.cost(journal, new)) } else { Ok(()) }
         };
-        journal.balances.begin((log_index, shown_from), journal.days.dates());
+        journal.balances.begin(log_index, shown_from, journal.days.dates());
         let others = self.accounts - journal.account_count();
         journal.limit_accounts(others);
         let (balances_before, last_seal) = (journal.balances.len(), journal.last_sealed());

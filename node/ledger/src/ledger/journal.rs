@@ -405,14 +405,15 @@ impl Journal {
 
     /// What has been undone of an entry.
     pub(crate) fn undone(&self, seq: u64, keys: &Keys) -> Result<Option<Undone>, LedgerError> {
-        self.kept(&self.reversals, (TAG_REVERSAL, seq), keys)
+        self.kept(&self.reversals, TAG_REVERSAL, seq, keys)
     }
 
     /// The value of a number in one of its parts, which is stored under `tag`.
     pub(crate) fn kept<V: Stored>(
         &self,
         part: &Kept<V>,
-        (tag, number): (u8, u64),
+        tag: u8,
+        number: u64,
         keys: &Keys,
     ) -> Result<Option<V>, LedgerError> {
         part.get(number, || keys.fact(Fact { tag, journal: self.id, number }))

@@ -84,7 +84,7 @@ struct Portion {
     next_stage: Option<(Stage, u8)>,
 }
 
-/// See the module's description.
+/// The conversion of one group's index.
 pub struct Conversion<'i> {
     group: u32,
     index: &'i dyn KeyIndex,

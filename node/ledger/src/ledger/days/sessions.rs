@@ -28,7 +28,7 @@ impl Journal {
         Ok(closed.or_else(|| self.days.open_record(number, &self.names())))
     }
 
-    /// None: the session is open, or does not exist.
+    /// A closed session with its positions. None: the session is open, or does not exist.
     pub(crate) fn closed_session(
         &self,
         number: u32,
@@ -38,7 +38,7 @@ impl Journal {
             return Ok(None);
         }
         keys.sessions.record(self.session_fact(number), || {
-            self.kept(&self.days.closed, (TAG_SESSION, number.into()), keys)
+            self.kept(&self.days.closed, TAG_SESSION, number.into(), keys)
         })
     }
 
@@ -67,7 +67,7 @@ fn page_of_closed(record: &SessionRecord, after: Cursor<'_>, limit: usize) -> Se
     }
 }
 
-/// None: the session is not open.
+/// A page of an open session's positions. None: the session is not open.
 fn page_of_open(journal: &Journal, number: u32, after: Cursor<'_>, limit: usize) -> Option<SessionRecord> {
     let (session, all_totals) = journal.days.open_totals(number)?;
     let mut currencies = Vec::from_iter(journal.currencies().iter().map(|currency| currency.code).zip(0..));

@@ -93,12 +93,12 @@ impl Accounts {
     /// What restricts the balance of a declared account in a currency.
     pub(crate) fn terms(&self, name: &str, currency: [u8; 3]) -> Option<Terms> {
         let mut terms = Terms::default();
-        self.renew(&mut terms, (name, self.get(name)?), currency);
+        self.renew(&mut terms, name, self.get(name)?, currency);
         Some(terms)
     }
 
     /// Changes what restricts an account's balance in a currency, but not what is held there.
-    pub(crate) fn renew(&self, terms: &mut Terms, (name, account): (&str, &Account), currency: [u8; 3]) {
+    pub(crate) fn renew(&self, terms: &mut Terms, name: &str, account: &Account, currency: [u8; 3]) {
         terms.status = account.status;
         terms.role = account.role;
         terms.limit = account.limit(currency);
@@ -154,7 +154,8 @@ impl Accounts {
         &mut self,
         rule: &AccountRuleView<'_>,
         currencies: &[CurrencySpec],
-        (seq, is_counted): (u64, bool),
+        seq: u64,
+        is_counted: bool,
         is_by_writer: bool,
     ) -> Result<Account, Refused> {
         if rule.limits().any(|limit| currencies.iter().all(|known| known.code != limit.currency)) {
@@ -432,7 +433,7 @@ impl Accounts {
         Some(taken)
     }
 
-    /// None: the account was taken back, and was never in the index.
+    /// An account as the index stores it. None: the account was taken back, and was never in the index.
     fn value(&self, name: &str) -> Option<Value> {
         self.by_name.get(name).map(|account| (name.into(), self.encode(name, account)))
     }

@@ -129,7 +129,7 @@ impl Balances {
     }
 
     /// The proposal at `log_index` is applied next. Everything up to `shown_from` may be shown.
-    pub(crate) fn begin(&mut self, (log_index, shown_from): (u64, u64), dates: Dates) {
+    pub(crate) fn begin(&mut self, log_index: u64, shown_from: u64, dates: Dates) {
         (self.log_index, self.dates) = (log_index, dates);
         self.placed(shown_from);
     }
@@ -237,7 +237,7 @@ impl Balances {
         self.table.value(balance as usize).terms.as_deref()
     }
 
-    /// The same to change it.
+    /// A balance's terms, which are about to change.
     pub(crate) fn terms_mut(&mut self, balance: u32) -> &mut Terms {
         self.save_for_snapshots(balance);
         self.table.value_mut(balance as usize).terms.get_or_insert_default()
@@ -431,14 +431,14 @@ impl Balances {
                 page.last = last.map(|(account, currency): (&str, &str)| (account.into(), currency.into()));
                 break;
             }
-            page.rows.extend(self.state(number, (shown, date), None).row(name.0, name.1));
+            page.rows.extend(self.state(number, shown, date, None).row(name.0, name.1));
             last = Some(name);
         }
         page
     }
 
     /// A balance as of a log index, on a date. `open` is the open session, if it has session caps.
-    fn state(&self, number: u32, (shown, date): (u64, BusinessDate), open: Option<u32>) -> State {
+    fn state(&self, number: u32, shown: u64, date: BusinessDate, open: Option<u32>) -> State {
         let slot = self.table.value(number as usize);
         let terms = slot.terms.as_deref();
         let floor = terms.and_then(|terms| terms.limit.floor);
@@ -463,10 +463,8 @@ impl Balances {
     /// How much may still be debited to a row that was listed as of the log index `shown`.
     pub(crate) fn available(&self, row: &BalanceRow, shown: u64) -> Available {
         let find = |_| self.find(&row.account, row.currency.as_bytes().try_into().ok()?);
-        let state = row
-            .floor
-            .and_then(find)
-            .map(|number| self.state(number, (shown, self.dates[0]), self.caps.open()));
+        let state =
+            row.floor.and_then(find).map(|number| self.state(number, shown, self.dates[0], self.caps.open()));
         let (status, capped) = state.map(|state| (state.status, state.capped)).unwrap_or_default();
         State { totals: row.totals, held: row.held, floor: row.floor, status, capped }.available()
     }
@@ -474,7 +472,7 @@ impl Balances {
     /// The thousandths of a balance's debit cap that are used now. None: it has no floor below zero.
     pub(crate) fn cap_used(&self, number: u32, date: BusinessDate) -> Option<i128> {
         let cap = -i128::from(self.terms(number)?.limit.floor.filter(|floor| *floor < 0)?);
-        let available = self.state(number, (u64::MAX, date), self.caps.open()).available().to_pay?;
+        let available = self.state(number, u64::MAX, date, self.caps.open()).available().to_pay?;
         Some(cap.saturating_sub(available).max(0).saturating_mul(1_000) / cap)
     }
 

@@ -143,7 +143,7 @@ struct Sessions {
     newest: u32,
 }
 
-/// See the module's description.
+/// A journal's business date and its sessions.
 pub(crate) struct Days {
     date: BusinessDate,
     /// The date before the last cut-off, and the log index of that.
@@ -361,7 +361,7 @@ impl Days {
         Some(sessions.running(number)?.record(sessions.currencies, names))
     }
 
-    /// The same with its totals by participant's number, then currency's position. Those at the end may be missing if they are zero.
+    /// An open session, with its totals by participant's number, then currency's position. Those at the end may be missing if they are zero.
     pub(crate) fn open_totals(&self, number: u32) -> Option<(Session, &[Totals])> {
         self.sessions.as_ref()?.running(number).map(|running| (running.session, &*running.positions))
     }

@@ -29,7 +29,7 @@ pub(crate) struct VoidDetails {
 
 impl VoidDetails {
     /// The entry `void` frees what is `left` of the entry `hold`.
-    pub(crate) fn of(void: &EntryView<'_>, hold: &EntryView<'_>, left: &Hold) -> Self {
+    pub(crate) fn of_void(void: &EntryView<'_>, hold: &EntryView<'_>, left: &Hold) -> Self {
         let link = void.extras().link;
         Self {
             timed_out: link.is_some_and(|link| crate::records::is_timeout(void.key(), &link.content_hash)),

@@ -39,7 +39,7 @@ impl Since {
     }
 }
 
-/// See the module's description.
+/// A journal's settings beyond its creation record.
 pub(crate) struct Options {
     /// Whether the journal refuses every name that is not plain.
     pub(crate) plain_names: bool,
@@ -60,7 +60,7 @@ pub(crate) struct Options {
     pub(crate) all_rules: Option<Since>,
     /// The amendment that has raised its class. It needs `all_rules`.
     pub(crate) geo: Option<Since>,
-    /// It has a row of its own.
+    /// How far the journal's conversion has got. The index has a row of its own for it.
     pub(crate) adoption: Option<Adoption>,
     pub(crate) timeouts: Timeouts,
     /// All its currencies. Those that were added are at the end.

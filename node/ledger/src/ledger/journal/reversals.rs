@@ -33,7 +33,9 @@ fn place<'a>(posting: &PostingView<'a>) -> Place<'a> {
 
 /// The state after a reversal with number `seq`. `target` is the entry that it undoes, and `undone` what was undone before.
 pub(crate) fn reverse(
-    (relation, seq, reversal): (Relation, u64, &EntryView<'_>),
+    relation: Relation,
+    seq: u64,
+    reversal: &EntryView<'_>,
     target: &EntryView<'_>,
     undone: Option<Undone>,
 ) -> Result<Undone, Refused> {

@@ -101,9 +101,11 @@ impl Settling {
     /// Accepts the entry with number `seq`, or says why not.
     pub(crate) fn judge(
         &mut self,
-        (has_sessions, has_currency): (bool, bool),
+        has_sessions: bool,
+        has_currency: bool,
         accounts: &Accounts,
-        (seq, body): (u64, &SettlementView<'_>),
+        seq: u64,
+        body: &SettlementView<'_>,
         postings: Postings<'_>,
     ) -> Result<(), Refusal> {
         let (number, currency) = (body.session, code(&body.currency));
@@ -150,7 +152,7 @@ impl Settling {
                 "stage",
                 format!("session {number} is not prepared in {currency}"),
             ),
-            (Stage::Final, Some(_)) => session.take_final(accounts, (seq, body), postings),
+            (Stage::Final, Some(_)) => session.take_final(accounts, seq, body, postings),
             _ => {
                 session
                     .after
@@ -191,7 +193,8 @@ impl Session {
     fn take_final(
         &mut self,
         accounts: &Accounts,
-        (seq, body): (u64, &SettlementView<'_>),
+        seq: u64,
+        body: &SettlementView<'_>,
         postings: Postings<'_>,
     ) -> Result<(), Refusal> {
         let reached = self.after.stages.0.entry(body.currency).or_default();

@@ -23,7 +23,7 @@ use crate::payment::Name;
 const DAY_US: i64 = 86_400_000_000;
 
 impl Journal {
-    /// None: its conversion has not begun, or is over.
+    /// How far the journal's conversion has got. None: it has not begun, or is over.
     #[must_use]
     pub fn adoption(&self) -> Option<Adoption> {
         self.options.adoption.filter(|_| !self.has_all_rules())
@@ -34,14 +34,15 @@ fn adopt<'e>(
     journal: &Journal,
     keys: &mut Keys,
     seq: u64,
-    (entry, target): (&EntryView<'e>, Option<&EntryView<'e>>),
+    entry: &EntryView<'e>,
+    target: Option<&EntryView<'e>>,
     held_name: Option<Name>,
 ) -> Result<(), LedgerError> {
-    claims::adopt(journal, keys, seq, (entry, target), held_name)?;
+    claims::adopt(journal, keys, seq, entry, target, held_name)?;
     // The hold counts from here on, so it finds the claims that it has made already.
     let Some(hold) = target.filter(|_| entry.kind() == Kind::Post) else { return Ok(()) };
     match keys.journal_key(journal.id, hold.key()).map(|key| keys.find(&key)).transpose()?.flatten() {
-        Some(known) => claims::adopt(journal, keys, known.seq(), (hold, None), None),
+        Some(known) => claims::adopt(journal, keys, known.seq(), hold, None, None),
         None => Ok(()),
     }
 }
@@ -66,7 +67,8 @@ pub(crate) fn adopt_appended(
                 journal,
                 keys,
                 *seq,
-                (&entry.view, target.as_ref()),
+                &entry.view,
+                target.as_ref(),
                 held.and_then(|at| held_returns[at].name),
             )?;
         }
@@ -104,7 +106,7 @@ impl Ledger {
                 let entry = EntryView::of_content(content)?;
                 let target = (!target.is_empty()).then(|| EntryView::of_content(target)).transpose()?;
                 if entry.kind() != Kind::Hold || journal.holds.get(*seq).is_some() {
-                    adopt(journal, &mut self.keys, *seq, (&entry, target.as_ref()), *held_name)?;
+                    adopt(journal, &mut self.keys, *seq, &entry, target.as_ref(), *held_name)?;
                 }
             }
             journal.options.adoption = Some(Adoption { through: through.max(batch.through), until });

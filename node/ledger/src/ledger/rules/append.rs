@@ -215,7 +215,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             claims: if journal.has_all_rules() {
                 Some(Claims::AllRules(claims::Claims::new(view, entries)))
             } else {
-                references::Claims::of(journal, view, entries).map(Claims::UniqueReferences)
+                references::Claims::for_request(journal, view, entries).map(Claims::UniqueReferences)
             },
             journal,
             keys,
@@ -464,7 +464,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         (entry, hashes): (&EntryView<'p>, &[u64]),
     ) -> Result<(), LedgerError> {
         let judged =
-            self.pending.judge(self.journal, self.keys, (self.seq, self.recorded_at_us), entry, self.view)?;
+            self.pending.judge(self.journal, self.keys, self.seq, self.recorded_at_us, entry, self.view)?;
         let book =
             |()| self.journal.book_accepted((entry, hashes), &mut self.effects).map_err(Refused::refusal);
         if let Err(refusal) = judged.and_then(book) {

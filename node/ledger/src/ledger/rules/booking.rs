@@ -29,7 +29,7 @@ use crate::placement::Cost;
 pub(crate) struct Target<'w> {
     pub(crate) seq: u64,
     pub(crate) relation: Relation,
-    /// Without its payload.
+    /// The entry, without its payload.
     pub(crate) entry: EntryView<'w>,
     /// What earlier entries have undone of it.
     pub(crate) undone: Option<Undone>,
@@ -233,7 +233,7 @@ impl Journal {
             _ => Effect::Book,
         };
         let is_hold = matches!(effect, Effect::Hold { .. });
-        match self.balances.beyond_limit(lines, is_hold, (date, booking.session)) {
+        match self.balances.beyond_limit(lines, is_hold, date, booking.session) {
             Some((at, short_by)) => Err(Refused::at(Reason::LimitExceeded, at).with(short_by)),
             None => Ok((booking, effect)),
         }
@@ -266,7 +266,7 @@ impl Journal {
     pub(crate) fn book_net(&mut self, effects: &mut Effects) -> Result<(), (usize, u64)> {
         let Some(lines) = effects.netted.take() else { return Ok(()) };
         let booking = self.days.open_booking();
-        self.balances.beyond_limit(&lines, false, (self.days.date(), booking.session)).map_or(Ok(()), Err)?;
+        self.balances.beyond_limit(&lines, false, self.days.date(), booking.session).map_or(Ok(()), Err)?;
         self.post(&lines, booking, effects);
         Ok(())
     }
@@ -305,7 +305,7 @@ impl Journal {
         if !matches!(target.entry.kind(), Kind::Payment | Kind::Adjustment | Kind::Post) {
             return Err(Refused::new(Reason::TargetKind));
         }
-        let undone = reverse((target.relation, seq, entry), &target.entry, target.undone)?;
+        let undone = reverse(target.relation, seq, entry, &target.entry, target.undone)?;
         Ok(Effect::Reverse { target: target.seq, undone })
     }
 
@@ -326,7 +326,11 @@ impl Journal {
         let seq = target.seq;
         let mut hold = self.holds.get(seq).cloned().ok_or(Refused::new(Reason::HoldResolved))?;
         if target.relation == Relation::Voids {
-            return Ok(Effect::Void { seq, details: VoidDetails::of(entry, &target.entry, &hold), hold });
+            return Ok(Effect::Void {
+                seq,
+                details: VoidDetails::of_void(entry, &target.entry, &hold),
+                hold,
+            });
         }
         hold.take(lines).map_err(|(at, left)| Refused::at(Reason::HoldExceeded, at).with(left))?;
         Ok(Effect::Post { seq, hold })
@@ -347,7 +351,7 @@ impl Journal {
         }
         let is_counted = self.is_counted(rule.account);
         let account =
-            self.accounts.declare(&rule, &self.options.currencies, (seq, is_counted), is_by_writer)?;
+            self.accounts.declare(&rule, &self.options.currencies, seq, is_counted, is_by_writer)?;
         let date = self.days.date();
         let is_empty = |balance| self.balances.is_empty(balance, date);
         if account.is_closed() && !self.balances_of(rule.account).map(|(balance, _)| balance).all(is_empty) {
@@ -463,7 +467,7 @@ impl Journal {
         for (balance, currency) in balances {
             let terms = self.balances.terms_mut(balance);
             match &account {
-                Some(account) => self.accounts.renew(terms, (name, account), currency),
+                Some(account) => self.accounts.renew(terms, name, account, currency),
                 None => terms.clear_rule(),
             }
         }

@@ -37,7 +37,8 @@ impl ByAccount {
     pub(crate) fn take(
         &mut self,
         journal: &Journal,
-        (seq, prepared_seq): (u64, u64),
+        seq: u64,
+        prepared_seq: u64,
         body: &SettlementView<'_>,
         postings: Postings<'_>,
     ) {

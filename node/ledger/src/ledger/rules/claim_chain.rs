@@ -55,7 +55,7 @@ pub(crate) fn content(facts: Facts, is_hold: bool, previous: Option<u16>) -> [u8
 }
 
 impl Claimant {
-    fn of(record: KeyRecord, generation: u16) -> Self {
+    fn from_record(record: KeyRecord, generation: u16) -> Self {
         let ([facts @ .., low, high], seq) = (record.content, record.seq());
         if facts[0] & HAS_FACTS == 0 {
             let is_hold = record.content == OF_A_HOLD;
@@ -127,7 +127,8 @@ impl Chain {
     ) -> Result<Option<Claimant>, LedgerError> {
         while let Some(generation) = limit.checked_sub(1) {
             let record = keys.find(&self.key(journal, keys, generation))?;
-            let found = Claimant::of(record.ok_or(LedgerError::Corrupt("a claim has a gap"))?, generation);
+            let found =
+                Claimant::from_record(record.ok_or(LedgerError::Corrupt("a claim has a gap"))?, generation);
             if !found.is_hold || hold_counts(journal, keys, found.seq)? {
                 return Ok(Some(found));
             }

@@ -44,7 +44,7 @@ struct Ids<'a> {
 }
 
 impl<'a> Ids<'a> {
-    fn of(entry: &EntryView<'a>) -> Self {
+    fn stated_by(entry: &EntryView<'a>) -> Self {
         let mut ids = Self::default();
         for reference in entry.references().filter(|it| payment::is_given(it.text)) {
             // The numbers of the fields in `References`.
@@ -177,7 +177,8 @@ impl Inquiry<'_> {
         entry: &EntryView<'e>,
         hold: Option<&EntryView<'e>>,
     ) -> Result<(), LedgerError> {
-        let (journal, own, held) = (self.journal, Ids::of(entry), hold.map(Ids::of).unwrap_or_default());
+        let (journal, own, held) =
+            (self.journal, Ids::stated_by(entry), hold.map(Ids::stated_by).unwrap_or_default());
         let uetr = own.uetr.filter(|_| own.uetr != held.uetr);
         let own_tx_id = own.transaction.filter(|_| own.transaction != held.transaction);
         // A file may bring a payment with the amount that was posted.
@@ -285,9 +286,9 @@ impl Inquiry<'_> {
         held_name: Option<Name>,
     ) -> Result<(), LedgerError> {
         let (journal, id, facts) =
-            (self.journal, Ids::of(entry).instruction, facts_by_key(entry, None, None));
+            (self.journal, Ids::stated_by(entry).instruction, facts_by_key(entry, None, None));
         // A program may have copied the id from the payment, and then a file's RtrId says nothing against it.
-        let own_id = id.filter(|_| facts.form.is_imported() || id != Ids::of(returned).instruction);
+        let own_id = id.filter(|_| facts.form.is_imported() || id != Ids::stated_by(returned).instruction);
         self.facts = Facts { id: own_id.map_or(0, digest), ..facts };
         let name = if returned.kind() == Kind::Post {
             held_name
@@ -356,7 +357,7 @@ fn link<'a>(entry: &EntryView<'a>, relation: Relation) -> Option<&'a str> {
 
 /// The TxId of an entry that is a part of a payment.
 fn id_of_part<'a>(entry: &EntryView<'a>) -> Option<&'a str> {
-    entry.key().starts_with(Label::Part.prefix()).then(|| Ids::of(entry).transaction)?
+    entry.key().starts_with(Label::Part.prefix()).then(|| Ids::stated_by(entry).transaction)?
 }
 
 /// Whether two entries of one request may share their references.
@@ -442,7 +443,7 @@ impl<'a, 'p> Claims<'a, 'p> {
         let held = held.ok().map(|at| self.held_returns[at]);
         if held.is_none()
             && target.is_some_and(|it| it.kind() == Kind::Post)
-            && Ids::of(entry).instruction.is_some()
+            && Ids::stated_by(entry).instruction.is_some()
         {
             return Ok(Some(Obstacle::Unwitnessed));
         }
@@ -529,7 +530,8 @@ pub(crate) fn adopt<'e>(
     journal: &Journal,
     keys: &mut Keys,
     seq: u64,
-    (entry, target): (&EntryView<'e>, Option<&EntryView<'e>>),
+    entry: &EntryView<'e>,
+    target: Option<&EntryView<'e>>,
     held_name: Option<Name>,
 ) -> Result<(), LedgerError> {
     let mut inquiry = Inquiry::new(journal, keys, Some(seq), &|_| false);

@@ -50,7 +50,8 @@ impl Pending {
         &mut self,
         journal: &Journal,
         keys: &Keys,
-        (seq, recorded_at_us): (u64, i64),
+        seq: u64,
+        recorded_at_us: i64,
         entry: &EntryView<'_>,
         request: &AppendView<'_>,
     ) -> Result<Result<(), Refusal>, LedgerError> {
@@ -60,15 +61,22 @@ impl Pending {
                 let settling = &mut changes.settling;
                 if !settling.knows(body.session) && journal.days.has_sessions() {
                     let stages =
-                        journal.kept(&journal.settlements, (TAG_SETTLEMENT, body.session.into()), keys)?;
+                        journal.kept(&journal.settlements, TAG_SETTLEMENT, body.session.into(), keys)?;
                     settling.learn(journal.session_header(body.session, keys)?, stages.unwrap_or_default());
                 }
                 settling.learn_positions(&body, || journal.closed_session(body.session, keys))?;
                 let has_currency = journal.currencies().iter().any(|known| known.code == body.currency);
-                let facts = (journal.days.has_sessions(), has_currency);
-                let judged = settling.judge(facts, &journal.accounts, (seq, &body), entry.postings());
+                let has_sessions = journal.days.has_sessions();
+                let judged = settling.judge(
+                    has_sessions,
+                    has_currency,
+                    &journal.accounts,
+                    seq,
+                    &body,
+                    entry.postings(),
+                );
                 if let Some(prepared_seq) = settling.prepared_seq(body.session, body.currency) {
-                    changes.by_account.take(journal, (seq, prepared_seq), &body, entry.postings());
+                    changes.by_account.take(journal, seq, prepared_seq, &body, entry.postings());
                 }
                 judged
             }
@@ -129,7 +137,7 @@ impl Pending {
             journal.options.has_corrections |= is_corrected;
             settled.into_iter().for_each(|currency| journal.balances.release_nets(session, currency));
             for (account, currency, credit) in restored {
-                journal.balances.restore_net(session, (&account, currency), credit);
+                journal.balances.restore_net(session, &account, currency, credit);
             }
         }
         if let [.., Some(seq), _] = changes.rules
@@ -182,7 +190,7 @@ impl Ledger {
         session: u32,
     ) -> Result<Vec<v1::SessionSettlement>, LedgerError> {
         let Some(journal) = self.journal(journal) else { return Ok(Vec::new()) };
-        let stages = journal.kept(&journal.settlements, (TAG_SETTLEMENT, session.into()), &self.keys)?;
+        let stages = journal.kept(&journal.settlements, TAG_SETTLEMENT, session.into(), &self.keys)?;
         Ok(stages.unwrap_or_default().to_proto())
     }
 
@@ -192,7 +200,7 @@ impl Ledger {
     /// The index cannot be read.
     pub fn seal(&self, journal: &str, date: BusinessDate) -> Result<Option<Seal>, LedgerError> {
         let Some(journal) = self.journal(journal) else { return Ok(None) };
-        journal.kept(&journal.seals, (TAG_SEAL, date.number().into()), &self.keys)
+        journal.kept(&journal.seals, TAG_SEAL, date.number().into(), &self.keys)
     }
 
     /// A number that grows with each seal that is applied.
@@ -228,9 +236,7 @@ impl Ledger {
         let told = |fate: Fate| fate.to_proto(reserved, head.seq, journal.days.date_at(shown));
         Ok(match journal.holds.get(seq) {
             Some(hold) => Fate::at_expiry(hold).map_or(only(State::Open), told),
-            None => {
-                journal.kept(&journal.fates, (TAG_FATE, seq), &self.keys)?.map_or(only(State::Ended), told)
-            }
+            None => journal.kept(&journal.fates, TAG_FATE, seq, &self.keys)?.map_or(only(State::Ended), told),
         })
     }
 }

@@ -32,7 +32,7 @@ pub enum UnknownName<'a> {
 }
 
 impl<'a> UnknownName<'a> {
-    /// None: the journal has all that the condition names.
+    /// A name in a condition that the journal does not know. None: it knows all of them.
     #[must_use]
     pub fn find(journal: &Journal, condition: &'a Condition) -> Option<Self> {
         unknown_in(journal, Clause::of(condition).ok()?)
@@ -122,7 +122,7 @@ pub(crate) fn judge(
         rows.find(|row| row.currency.as_bytes() == currency)
     };
     let stage_of = |session: u32, currency| -> Result<Stage, LedgerError> {
-        let stages = journal.kept(&journal.settlements, (TAG_SETTLEMENT, session.into()), keys)?;
+        let stages = journal.kept(&journal.settlements, TAG_SETTLEMENT, session.into(), keys)?;
         Ok(stages.unwrap_or_default().stage(currency))
     };
     let record_of = |key: &str| {

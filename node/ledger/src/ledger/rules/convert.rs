@@ -75,7 +75,7 @@ impl Journal {
         for (name, account) in self.accounts.after(None) {
             for currency in self.options.currencies.iter().map(|it| it.code) {
                 if let Some(balance) = self.balances.find(name, currency) {
-                    self.accounts.renew(self.balances.terms_mut(balance), (name, account), currency);
+                    self.accounts.renew(self.balances.terms_mut(balance), name, account, currency);
                 }
             }
         }

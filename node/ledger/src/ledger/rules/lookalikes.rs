@@ -30,11 +30,11 @@ const OTHERS_SHOWN: usize = 8;
 /// What a leader does with a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Screened {
-    /// It proposes it.
+    /// The leader proposes the append.
     Pass,
-    /// It asks again when everything in flight is applied.
+    /// The leader asks again when everything in flight is applied.
     Wait,
-    /// It refuses it.
+    /// The leader refuses the append.
     Refuse(Refusal),
 }
 

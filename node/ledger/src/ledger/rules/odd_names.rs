@@ -31,7 +31,7 @@ const ROWS: usize = 2 * KEYS_KEPT / ROW_KEYS;
 /// One odd spelling for each hash of journal, kind and plain form.
 type Spellings = HashMap<u64, Box<str>>;
 
-/// See the module's description.
+/// The known names that are not plain, by their plain forms.
 #[derive(Default)]
 pub(crate) struct OddNames {
     hasher: RandomState,

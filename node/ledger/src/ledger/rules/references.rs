@@ -159,8 +159,8 @@ pub(crate) struct Claims<'a, 'p> {
 }
 
 impl<'a, 'p> Claims<'a, 'p> {
-    /// None: the journal does not have the rule.
-    pub(crate) fn of(
+    /// The claims of a request. None: the journal does not have the rule.
+    pub(crate) fn for_request(
         journal: &Journal,
         view: &AppendView<'_>,
         entries: &'a [HashedEntry<'p>],

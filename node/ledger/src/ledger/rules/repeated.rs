@@ -31,7 +31,7 @@ impl Repeated {
         refusal.with("key", key).with("seq", seq.to_string())
     }
 
-    /// The same if the earlier entry has this number in the request. The refusal names no seq, because neither is booked.
+    /// The refusal if the earlier entry has the number `first` in the same request. It names no seq, because neither is booked.
     pub(crate) fn refusal_in_request(self, key: &str, first: usize) -> Refusal {
         let why = format!("entries[{first}] has {}, too; nothing is booked", self.rule.words());
         let refusal = if self.is_duplicate() {

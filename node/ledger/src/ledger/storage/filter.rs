@@ -70,7 +70,7 @@ impl Filter {
         Some(Self { blocks: blocks.iter().map(|words| Block(words.map(u32::from_le_bytes))).collect() })
     }
 
-    /// False: a key with this hash was never inserted.
+    /// Whether a key with this hash may have been inserted.
     pub(crate) fn may_contain(&self, hash: u64) -> bool {
         let (at, mask) = self.place(hash);
         self.blocks[at].0.iter().zip(mask.0).fold(0, |missing, (word, bit)| missing | (bit & !word)) == 0

@@ -37,7 +37,7 @@ pub(crate) const BLOCK_ENTRIES: u64 = 16;
 /// The key of a row behind the journal, and its value. None: the row is removed.
 type Write = (u64, Option<Vec<u8>>);
 
-/// See the module's description.
+/// The rows of the index that hold a journal's open holds.
 #[derive(Default)]
 pub(crate) struct HoldRows {
     /// The keys of the holds and blocks that have a row, by their sequence numbers.

@@ -36,7 +36,7 @@ impl<V: Stored + Send + Sync> Taken for BTreeMap<u64, V> {
     }
 }
 
-/// See the module's description.
+/// Values by number, of which only the recent ones are in memory.
 pub(crate) struct Kept<V> {
     hot: BTreeMap<u64, V>,
     frozen: Option<Arc<BTreeMap<u64, V>>>,

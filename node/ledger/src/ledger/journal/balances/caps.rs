@@ -144,7 +144,7 @@ impl Balances {
     }
 
     /// A settlement is retracted: one of its postings to a POSITION account counts in the session's net again.
-    pub(crate) fn restore_net(&mut self, session: u32, (account, currency): (&str, [u8; 3]), credit: i128) {
+    pub(crate) fn restore_net(&mut self, session: u32, account: &str, currency: [u8; 3], credit: i128) {
         let Some(balance) = self.find(account, currency).filter(|_| self.caps.covers(session)) else {
             return;
         };

@@ -22,7 +22,8 @@ impl Balances {
         &mut self,
         lines: &[Line],
         is_hold: bool,
-        (date, session): (BusinessDate, u32),
+        date: BusinessDate,
+        session: u32,
     ) -> Option<(usize, u64)> {
         for line in lines {
             let terms = self.table.value_mut(line.balance as usize).terms.as_mut();

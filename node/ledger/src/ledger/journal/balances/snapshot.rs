@@ -68,7 +68,7 @@ impl Balances {
         }
         let open = self.caps.open();
         let unplaced = self.unplaced.iter().flat_map(|unplaced| unplaced.changed_after(shown));
-        let saved = Some(unplaced.map(|number| (number, self.state(number, (shown, date), open))).collect());
+        let saved = Some(unplaced.map(|number| (number, self.state(number, shown, date, open))).collect());
         let listing =
             Arc::new(Mutex::new(Listing { date, open, count: self.len(), passed: Box::default(), saved }));
         listings.push(Arc::downgrade(&listing));
@@ -89,7 +89,7 @@ impl Balances {
             let key = self.key(number);
             last = Some(key);
             if (number as usize) < listing.count {
-                let now = || self.state(number, (u64::MAX, listing.date), listing.open);
+                let now = || self.state(number, u64::MAX, listing.date, listing.open);
                 let (state, (account, currency)) = (saved.remove(&number).unwrap_or_else(now), split(key)?);
                 rows.extend(state.row(account, currency).map(|row| (row, state.available())));
             }
@@ -117,7 +117,7 @@ impl Balances {
             let Listing { date, open, count, passed, saved } = &mut *lock(&listing);
             let Some(rows) = saved else { return false };
             if (balance as usize) < *count && self.table.key(balance as usize) > &**passed {
-                rows.entry(balance).or_insert_with(|| self.state(balance, (u64::MAX, *date), *open));
+                rows.entry(balance).or_insert_with(|| self.state(balance, u64::MAX, *date, *open));
             }
             // Older listings come first, so that one of them ends.
             match room.checked_sub(rows.len()) {

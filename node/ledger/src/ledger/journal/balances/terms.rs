@@ -160,7 +160,7 @@ fn room_above_floor(totals: Totals, held: Totals, floor: i64) -> i128 {
     totals.balance() - signed(held.debits) - i128::from(floor)
 }
 
-/// The same under session caps: how much more an account with these debts may owe.
+/// The room under session caps: how much more an account with these debts may owe.
 pub(super) fn room_below_cap(debts: i128, held: Totals, floor: i64) -> i128 {
     -i128::from(floor.min(0)) - debts - signed(held.debits)
 }
@@ -190,7 +190,7 @@ impl State {
         Available { to_pay: Some(to_pay), to_hold: to_hold.map(|room| room.max(0)) }
     }
 
-    /// None: nothing was posted, nothing is held, and no floor says how much could be.
+    /// The row that a reader is shown. None: nothing was posted, nothing is held, and no floor says how much could be.
     pub(super) fn row(&self, account: &str, currency: &str) -> Option<BalanceRow> {
         let Self { totals, held, floor, .. } = *self;
         let row = || BalanceRow { account: account.into(), currency: currency.into(), totals, held, floor };
