@@ -242,11 +242,11 @@ impl<'a> Import<'a> {
             books.calendar.roll_closed_days()?;
         }
         let answers = order.answers.clone().map(|folder| Answers::new(context.host, folder, order.envelope));
-        books.answers = answers.transpose()?;
+        let answers = answers.transpose()?;
         listener.begin(self.bytes());
         let mut report = Report::new(listener);
-        let ended = Box::pin(run::run(&books, &self.files, &rules, &mut report)).await;
-        let synced = books.answers.as_ref().map_or(Ok(()), Answers::sync);
+        let ended = Box::pin(run::run(&books, answers.as_ref(), &self.files, &rules, &mut report)).await;
+        let synced = answers.as_ref().map_or(Ok(()), Answers::sync);
         report.end(&books, ended.and(synced))
     }
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access};
 use tercet_iso20022::write::csv::{Cell, CsvWriter};
-use tercet_iso20022::write::file::{NewFile, file_name};
+use tercet_iso20022::write::file::NewFile;
 use tercet_iso20022::write::pacs002::{
     self, Counts, GroupStatus, NOT_PROVIDED, StatusReason, TransactionStatus,
 };
@@ -19,8 +19,8 @@ use tercet_iso20022::write::{WriteError, derived_id};
 use tercet_proto::canonical::Sha256;
 
 use super::causes::Cause;
-use super::files::{ANSWER_ID_DIGITS, CSV_ANSWER, InputFile, XML_ANSWER};
-use super::input::{Part, Said};
+use super::files::{CSV_ANSWER, InputFile, XML_ANSWER};
+use super::input::Part;
 use super::verdict::Verdict;
 use crate::context::Host;
 use crate::failure::Failure;
@@ -102,7 +102,7 @@ impl<'h> Answers<'h> {
         let message_type = part.type_name();
         let summary = Summary::of(part, &message_type, verdicts);
         if part.message().is_none() {
-            return write_csv(&self.path(part.file, &summary.id, CSV_ANSWER), part, verdicts)
+            return write_csv(&part.file.answer_path(&self.folder, &summary.id, CSV_ANSWER), part, verdicts)
                 .map_err(unwritten);
         }
         let transactions = part.transactions().zip(verdicts).map(|(it, verdict)| TransactionStatus {
@@ -118,24 +118,6 @@ impl<'h> Answers<'h> {
         self.write_xml(part.file, &summary, transactions, system).map_err(unwritten)
     }
 
-    /// What the folder's answer to a part says. Releases before 0.5.0 have recorded their rejections nowhere else.
-    pub(super) fn said<'p>(&self, part: &'p Part<'_>) -> &'p Said {
-        part.said.get_or_init(|| {
-            let (end, start, code) = match part.message() {
-                Some(_) => (XML_ANSWER, "<StsId>", "<Cd>AM05<"),
-                None => (CSV_ANSWER, "\n", ",RJCT,AM05,"),
-            };
-            let text = std::fs::read_to_string(self.path(part.file, &part.hash(), end)).unwrap_or_default();
-            let place =
-                |said: &str| said.split(['<', ',']).next()?.parse().ok().filter(|_| said.contains(code));
-            let mut reasons = text.split("<AddtlInf>").skip(1).filter_map(|rest| rest.split('<').next());
-            Said {
-                has_till_time: reasons.any(|reason| reason.contains("TillTm")),
-                duplicates: text.split(start).filter_map(place).collect(),
-            }
-        })
-    }
-
     /// Answers an XML file that cannot be read, or a document that is not handled.
     pub(super) fn refuse(&self, file: &InputFile, reason: StatusReason, system: &str) -> Result<(), Failure> {
         let id = derived_id(&[file.name().as_bytes(), &file.bytes.to_le_bytes(), reason.sentence.as_bytes()]);
@@ -146,11 +128,6 @@ impl<'h> Answers<'h> {
         self.write_xml(file, &summary, std::iter::empty(), system).map_err(unwritten)
     }
 
-    fn path(&self, file: &InputFile, id: &str, end: &str) -> PathBuf {
-        let stem = file_name(&file.path.file_stem().unwrap_or_default().to_string_lossy());
-        self.folder.join(format!("{stem}.{id:.ANSWER_ID_DIGITS$}{end}"))
-    }
-
     fn write_xml<'a>(
         &self,
         file: &InputFile,
@@ -158,7 +135,7 @@ impl<'h> Answers<'h> {
         transactions: impl Iterator<Item = TransactionStatus<'a>>,
         system: &str,
     ) -> Result<(), WriteError> {
-        let path = self.path(file, &summary.id, XML_ANSWER);
+        let path = file.answer_path(&self.folder, &summary.id, XML_ANSWER);
         let id = derived_id(&[summary.id.as_bytes(), summary.verdicts.as_bytes(), system.as_bytes()]);
         // Without an entry the answer has the clock's time, which a repetition would change.
         if summary.recorded_at_us.is_none() && self.is_written(&path, &id) {

@@ -19,10 +19,8 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::get_entry_request::By;
 
 use super::Order;
-use super::answers::Answers;
 use super::calendar::{Calendar, date_text};
 use super::keys::{LAST_ATTEMPT, attempt_key};
-use super::missing::Present;
 use crate::context::{Context, Journals};
 use crate::failure::Failure;
 use crate::house::{DEFAULT_HOUSE, settlement_participants};
@@ -52,12 +50,11 @@ pub(super) struct Books<'a> {
     pub(super) journal: String,
     pub(super) settings: v1::Journal,
     pub(super) calendar: Calendar,
-    pub(super) answers: Option<Answers<'a>>,
     pub(super) currencies: Vec<CurrencySpec>,
     pub(super) banks: Arc<Banks>,
     /// The clearing house's name.
     pub(super) system: String,
-    has_settlement_account: bool,
+    pub(super) has_settlement_account: bool,
     /// By account.
     roles: HashMap<String, Role>,
     /// The accounts to which only a clearing operator may book a payment or a return.
@@ -83,7 +80,6 @@ impl<'a> Books<'a> {
         let system = system_name(order.system.clone(), &declared).map_err(Failure::refused)?;
         let rules = accounts.iter().flat_map(|account| &account.rule);
         Ok(Self {
-            answers: None,
             reserved: reserved_accounts(&settings, &accounts),
             roles: rules.map(|rule| (rule.account.clone(), rule.role())).collect(),
             has_settlement_account: !declared.is_empty(),
@@ -97,16 +93,9 @@ impl<'a> Books<'a> {
         })
     }
 
-    /// Passes on what the journal has.
-    pub(super) fn with_present<T>(&self, take: impl FnOnce(&Present<'_>) -> T) -> T {
-        take(&Present {
-            journal: &self.journal,
-            system: &self.system,
-            has_settlement_account: self.has_settlement_account,
-            currencies: &self.currencies,
-            banks: &self.banks,
-            has_account: &|name| self.roles.contains_key(name),
-        })
+    /// Whether the account was declared when the import began.
+    pub(super) fn has_account(&self, name: &str) -> bool {
+        self.roles.contains_key(name)
     }
 
     /// Whether an entry posts to a CUSTOMER account, or to one that was declared since the import began and so may be one.

@@ -6,9 +6,11 @@ use tercet_iso20022::write::forward::customers;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 
+use super::causes::Cause;
 use super::columns::{canonical, cells, names_customer, without_progress};
 use super::input::Instruction;
 use super::payload::Kept;
+use super::slots::{Outcome, Remark};
 use crate::participants::bank_name;
 
 /// What the text of a transaction is to the one that the journal has kept.
@@ -90,6 +92,18 @@ fn of_rows(ours: &str, theirs: &str) -> Details {
         Details::Different
     } else {
         Details::Changed
+    }
+}
+
+/// The answer to a payment that has the key of a booked entry. A message's key does not have its customers.
+pub(super) fn outcome_by(details: Details, it: &Instruction<'_>, stored: &v1::StoredEntry) -> Outcome {
+    match details {
+        Details::Same => Outcome::known(stored),
+        Details::Different => Cause::OtherCustomers.into(),
+        Details::Changed if !it.part.rules.order.assumes_same_customers => Cause::ChangedMessage.into(),
+        Details::Changed | Details::Unknown => {
+            Outcome { remark: Some(Remark::Uncompared), ..Outcome::known(stored) }
+        }
     }
 }
 

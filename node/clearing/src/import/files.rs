@@ -7,6 +7,8 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use tercet_iso20022::write::file::file_name;
+
 use super::Order;
 use super::complete::is_marker;
 use crate::Notice;
@@ -19,7 +21,7 @@ pub(super) const XML_ANSWER: &str = ".pacs002.xml";
 /// See [`XML_ANSWER`].
 pub(super) const CSV_ANSWER: &str = ".answer.csv";
 /// See [`XML_ANSWER`].
-pub(super) const ANSWER_ID_DIGITS: usize = 16;
+const ANSWER_ID_DIGITS: usize = 16;
 
 /// A file to read.
 #[derive(Debug, Clone, Default)]
@@ -35,6 +37,12 @@ pub(super) struct InputFile {
 }
 
 impl InputFile {
+    /// Where its answer with this id lies. `end` is [`XML_ANSWER`] or [`CSV_ANSWER`].
+    pub(super) fn answer_path(&self, folder: &Path, id: &str, end: &str) -> PathBuf {
+        let stem = file_name(&self.path.file_stem().unwrap_or_default().to_string_lossy());
+        folder.join(format!("{stem}.{id:.ANSWER_ID_DIGITS$}{end}"))
+    }
+
     /// Its name without the folders.
     pub(super) fn name(&self) -> std::borrow::Cow<'_, str> {
         self.path.file_name().unwrap_or_default().to_string_lossy()

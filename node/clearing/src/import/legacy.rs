@@ -5,6 +5,7 @@
 //! refused stays refused until an operator confirms it, because its bank may have sent it again under other references.
 
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 
 use tercet_calendar::plus_days;
 use tercet_iso20022::message::{MessageType, minor_units};
@@ -15,11 +16,12 @@ use tercet_proto::v1::entry::Kind;
 
 use super::books::Books;
 use super::causes::Cause;
-use super::details::{Details, compare, has_terms_of};
-use super::input::Instruction;
+use super::details::{Details, compare, has_terms_of, outcome_by};
+use super::files::{CSV_ANSWER, XML_ANSWER};
+use super::input::{Instruction, Part, Said};
 use super::keys::{Key, is_given};
 use super::payload::asked_date;
-use super::slots::{Outcome, Remark, Slot, State, outcome_by};
+use super::slots::{Outcome, Remark, Slot, State};
 use super::tombstones::{Tombstone, is_tombstone};
 use crate::participants::bank_name;
 use crate::records::{IMPORT_CLAIM, IMPORT_REJECTED, IMPORTED};
@@ -224,6 +226,24 @@ pub(super) struct Legacy<'b> {
     strict_dates: HashMap<String, bool>,
 }
 
+/// What the folder's answer to a part says. Releases before 0.5.0 have recorded their rejections nowhere else.
+fn earlier_answer<'p>(folder: &Path, part: &'p Part<'_>) -> &'p Said {
+    part.said.get_or_init(|| {
+        let (end, start, code) = match part.message() {
+            Some(_) => (XML_ANSWER, "<StsId>", "<Cd>AM05<"),
+            None => (CSV_ANSWER, "\n", ",RJCT,AM05,"),
+        };
+        let text =
+            std::fs::read_to_string(part.file.answer_path(folder, &part.hash(), end)).unwrap_or_default();
+        let place = |said: &str| said.split(['<', ',']).next()?.parse().ok().filter(|_| said.contains(code));
+        let mut reasons = text.split("<AddtlInf>").skip(1).filter_map(|rest| rest.split('<').next());
+        Said {
+            has_till_time: reasons.any(|reason| reason.contains("TillTm")),
+            duplicates: text.split(start).filter_map(place).collect(),
+        }
+    })
+}
+
 impl<'b> Legacy<'b> {
     pub(super) fn new(books: &'b Books<'b>) -> Self {
         Self { books, dates: HashSet::new(), listed: HashMap::new(), strict_dates: HashMap::new() }
@@ -284,7 +304,7 @@ impl<'b> Legacy<'b> {
 
     /// Releases before 0.5.0 have recorded their rejections only in their answers.
     async fn unrecorded_rejection(&mut self, it: &Instruction<'_>) -> Result<Option<Cause>, ClientError> {
-        let said = self.books.answers.as_ref().map(|answers| answers.said(it.part));
+        let said = it.part.rules.order.answers.as_deref().map(|folder| earlier_answer(folder, it.part));
         let place = if it.part.is_table() { it.line as usize } else { it.position };
         if said.is_some_and(|said| said.duplicates.contains(&place)) {
             return Ok(Some(Cause::RejectedBefore("AM05")));

@@ -11,6 +11,7 @@ use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::limits::{MAX_CURRENCIES, MAX_PARTICIPANTS};
 use tercet_proto::text::quote;
 
+use super::books::Books;
 use super::calendar::outlying;
 use super::input::Instruction;
 use super::names::{Doubt, doubts, is_placeholder};
@@ -169,6 +170,20 @@ fn explain(doubt: Doubt<'_>) -> String {
         Doubt::LooksLike(other) => {
             format!("looks like {}. Have its sender correct it, or declare it as an alias or as a bank of its own", quote(other))
         }
+    }
+}
+
+impl Books<'_> {
+    /// Passes on what the journal has.
+    pub(super) fn with_present<T>(&self, take: impl FnOnce(&Present<'_>) -> T) -> T {
+        take(&Present {
+            journal: &self.journal,
+            system: &self.system,
+            has_settlement_account: self.has_settlement_account,
+            currencies: &self.currencies,
+            banks: &self.banks,
+            has_account: &|name| self.has_account(name),
+        })
     }
 }
 

@@ -13,11 +13,11 @@ use tercet_proto::v1::entry::Kind;
 use super::books::{Attempts, Books};
 use super::causes::Cause;
 use super::columns::without_progress;
-use super::details::{Details, compare, has_references_and_amount_of};
+use super::details::{Details, compare, has_references_and_amount_of, outcome_by};
 use super::input::Instruction;
 use super::keys::{LAST_ATTEMPT, Stem, is_given, rejected_row_key};
 use super::legacy::{self, Earlier};
-use super::slots::{Outcome, Slot, State, outcome_by};
+use super::slots::{Outcome, Slot, State};
 use super::tombstones::{is_tombstone, left_out_key};
 use super::verdict::stored_date;
 

@@ -48,11 +48,12 @@ struct Run<'r, 'l> {
 /// Books and answers the files.
 pub(super) async fn run(
     books: &Books<'_>,
+    answers: Option<&Answers<'_>>,
     files: &[InputFile],
     rules: &Rules,
     report: &mut Report<'_>,
 ) -> Result<(), Failure> {
-    let mut run = Run { books, sender: Sender::new(books), answers: books.answers.as_ref(), report };
+    let mut run = Run { books, sender: Sender::new(books), answers, report };
     let with_returns = run.pass(Pass::Payments, files.iter().collect(), rules).await?;
     run.pass(Pass::Returns, with_returns, rules).await.map(drop)
 }

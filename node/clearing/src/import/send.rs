@@ -21,7 +21,7 @@ use tercet_proto::v1::append_request::OnRefusal;
 use super::books::Books;
 use super::causes::{Cause, Finality};
 use super::definitions;
-use super::details::{Details, compare, has_terms_of};
+use super::details::{Details, compare, has_terms_of, outcome_by};
 use super::entries::{Draft, Terms};
 use super::input::Instruction;
 use super::keys::{Stem, is_imported, rejected_row_key};
@@ -29,7 +29,7 @@ use super::legacy::Legacy;
 use super::payload::asked_date;
 use super::recall::{answered, recall};
 use super::returns::{self, Found};
-use super::slots::{Outcome, Remark, Slot, State, outcome_by};
+use super::slots::{Outcome, Remark, Slot, State};
 use super::verdict::Verdict;
 use crate::failure::{Failure, FailureKind};
 

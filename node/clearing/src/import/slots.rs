@@ -3,7 +3,6 @@
 use tercet_proto::v1;
 
 use super::causes::Cause;
-use super::details::Details;
 use super::entries::Draft;
 use super::input::Instruction;
 use super::keys::{Stem, attempt_key};
@@ -65,18 +64,6 @@ impl From<Cause> for Outcome {
     fn from(cause: Cause) -> Self {
         let verdict = Verdict::unrecorded(cause);
         Self { verdict, key: String::new(), session: 0, is_known: false, remark: None }
-    }
-}
-
-/// The answer to a payment that has the key of a booked entry. A message's key does not have its customers.
-pub(super) fn outcome_by(details: Details, it: &Instruction<'_>, stored: &v1::StoredEntry) -> Outcome {
-    match details {
-        Details::Same => Outcome::known(stored),
-        Details::Different => Cause::OtherCustomers.into(),
-        Details::Changed if !it.part.rules.order.assumes_same_customers => Cause::ChangedMessage.into(),
-        Details::Changed | Details::Unknown => {
-            Outcome { remark: Some(Remark::Uncompared), ..Outcome::known(stored) }
-        }
     }
 }
 
