@@ -46,7 +46,7 @@ PRINTED_BY = {
 ASSEMBLES = {
     # `append` words a doubt itself.
     "node/clearing/src/failure.rs": ["day cut"],
-    "node/clearing/src/import/missing.rs": ["journal create", "journal amend", "account declare"],
+    "node/clearing/src/import/answer/missing.rs": ["journal create", "journal amend", "account declare"],
     "node/clearing/src/notice.rs": ["import", "deliver", "backup run", "restore plan"],
     "node/cli/src/common/advice.rs": ["takeover", "settle prepare", "recovery write-off", "policy set", "journal create"],
     "node/cli/src/common/exit.rs": ["salvage"],

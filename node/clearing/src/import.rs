@@ -8,59 +8,35 @@
 //! - A message is answered only when the outcome of all its transactions is known.
 //! - Memory does not grow with the number of files: one large file is held at a time, or a few MiB of small ones.
 //!
+//! `run` takes the files through five stages. The look-up comes before the draft, because an answer is replayed before any rule runs.
+//!
+//! | stage | purpose | result |
+//! |---|---|---|
+//! | `read` | the files, their parts and transactions | `Part`, `Instruction` |
+//! | `lookup` | earlier answers, and the payments of returns | `Slot`, `Found` |
+//! | `draft` | the entry of a transaction | `Draft` |
+//! | `book` | sends entries, and records rejections | `Outcome` |
+//! | `answer` | tells the banks and the user | [`Tally`] |
+//!
 //! | module | purpose |
 //! |---|---|
-//! | `files`, `complete`, `input` | which files are read, whether they are whole, and what they hold |
-//! | `check` | shows that, without a cluster |
+//! | `slots`, `verdict`, `causes`, `paid` | what the stages hand each other |
+//! | `check` | shows what the files hold, without a cluster |
 //! | `contents` | which entries came from a file |
-//! | `doubts` | what holds a file back, and its waivers |
-//! | `route` | who pays whom, and what is never booked |
-//! | `books`, `calendar` | the journal and its dates |
-//! | `missing`, `names`, `relays` | the commands that make what the journal lacks |
-//! | `keys`, `columns`, `recall` | the key of a transaction, and the answer that lies under it |
-//! | `entries`, `payload`, `definitions` | the entry of a transaction |
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
-//! | `returns`, `groups`, `originals`, `held`, `paid` | the payments of a return |
-//! | `details` | whether a booked transaction has changed |
-//! | `tombstones` | the answers that a salvage has kept |
-//! | `legacy` | what the imports of earlier releases have left |
-//! | `send`, `slots` | books entries and records rejections, in order |
-//! | `run` | takes the files through these steps |
-//! | `causes`, `verdict`, `answers`, `report` | what has become of a transaction, for its bank and for the user |
 
-mod answers;
-mod books;
-mod calendar;
+mod answer;
+mod book;
 mod causes;
 mod check;
-mod columns;
-mod complete;
 mod contents;
-mod definitions;
-mod details;
-mod doubts;
-mod entries;
-mod files;
-mod groups;
-mod held;
-mod input;
-mod keys;
-mod legacy;
-mod missing;
-mod names;
-mod originals;
+mod draft;
+mod lookup;
 mod paid;
-mod payload;
-mod recall;
-mod relays;
-mod report;
-mod returns;
-mod route;
+mod read;
 mod run;
-mod send;
 mod slots;
 pub(crate) mod sources;
-mod tombstones;
 mod verdict;
 
 use std::path::PathBuf;
@@ -71,19 +47,19 @@ use tercet_ledger::doubts::import_during;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 
-use self::answers::Answers;
-use self::books::Books;
+use self::answer::answers::Answers;
+use self::answer::missing::{Needs, Present};
+use self::answer::report::Report;
+pub use self::answer::report::{Described, Finding, Listener, Recorded, Tally};
+pub(crate) use self::book::definitions::definition_key;
 pub use self::check::{CheckedPart, Refusals};
 pub use self::contents::Contents;
-pub(crate) use self::definitions::definition_key;
-use self::files::InputFile;
-use self::input::{Part, Rules};
-pub(crate) use self::keys::is_imported;
-use self::missing::{Needs, Present};
-pub use self::payload::Payload;
-use self::report::Report;
-pub use self::report::{Described, Finding, Listener, Recorded, Tally};
-pub use self::tombstones::{Fate, Tombstone, tombstone_notes};
+pub(crate) use self::draft::keys::is_imported;
+pub use self::draft::payload::Payload;
+use self::lookup::books::Books;
+pub use self::lookup::tombstones::{Fate, Tombstone, tombstone_notes};
+use self::read::files::{self, InputFile};
+use self::read::input::{Part, Rules};
 use crate::context::{Context, Host, Work};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;

@@ -8,7 +8,7 @@ use tercet_proto::reason::Reason;
 
 /// How an answer is kept from changing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Finality {
+pub(crate) enum Finality {
     /// It is not: a later import decides.
     Pending,
     /// The rejection follows from the file, or from an entry under the transaction's own key.
@@ -20,7 +20,7 @@ pub(super) enum Finality {
 }
 
 /// The codes that a recorded rejection may have.
-pub(super) const CODES: [&str; 14] = [
+pub(crate) const CODES: [&str; 14] = [
     "AM05", "AG01", "AG03", "AGNT", "AM03", "MS03", "NARR", "AM04", "AM09", "AM23", "AC04", "AC06", "DT04",
     "TM01",
 ];
@@ -32,7 +32,7 @@ macro_rules! causes {
     ($($variant:ident: $finality:ident, $code:literal, $sentence:expr $(, doubt: $doubt:expr)?;)*) => {
         /// See the module's description.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(super) enum Cause {
+        pub(crate) enum Cause {
             $($variant,)*
             /// It repeats the entry with this seq.
             Duplicate(u64),
@@ -50,7 +50,7 @@ macro_rules! causes {
 
         impl Cause {
             /// Its finality, its ISO 20022 code, and a sentence.
-            pub(super) fn answer(self) -> (Finality, &'static str, &'static str) {
+            pub(crate) fn answer(self) -> (Finality, &'static str, &'static str) {
                 match self {
                     $(Self::$variant => (Finality::$finality, $code, $sentence),)*
                     Self::Duplicate(_) => (Finality::Recorded, "AM05", "it repeats the transaction that is booked as seq"),
@@ -75,7 +75,7 @@ macro_rules! causes {
             }
 
             /// A journal may get a currency that a file is at fault for.
-            pub(super) fn finality(self, it: &Transaction<'_>) -> Finality {
+            pub(crate) fn finality(self, it: &Transaction<'_>) -> Finality {
                 match &it.fault {
                     Some(fault) if fault.code == FaultCode::NoCurrency => Finality::Recorded,
                     _ if matches!(self, Self::Refused(_)) => Finality::Recorded,
@@ -83,7 +83,7 @@ macro_rules! causes {
                 }
             }
 
-            pub(super) const fn repeated_seq(self) -> Option<u64> {
+            pub(crate) const fn repeated_seq(self) -> Option<u64> {
                 match self {
                     Self::Duplicate(seq) | Self::MayRepeat(seq) | Self::ChangedRow(seq) => Some(seq),
                     _ => None,
@@ -91,7 +91,7 @@ macro_rules! causes {
             }
 
             /// Why it may be a true payment all the same, which the operator can confirm.
-            pub(super) const fn doubt(self) -> Option<&'static str> {
+            pub(crate) const fn doubt(self) -> Option<&'static str> {
                 match self {
                     $($(Self::$variant => Some($doubt),)?)*
                     Self::RejectedBefore(_) => Some("that bank may have paid it in another way since"),

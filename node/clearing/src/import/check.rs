@@ -9,10 +9,10 @@ use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::money::format_amount;
 
-use super::doubts;
-use super::files::InputFile;
-use super::input::{Part, Rules};
-use super::report::{Described, FAULTS_SHOWN, Finding, Listener};
+use super::answer::report::{Described, FAULTS_SHOWN, Finding, Listener};
+use super::read::doubts;
+use super::read::files::InputFile;
+use super::read::input::{Part, Rules};
 use super::verdict::reason;
 use crate::Notice;
 use crate::failure::Failure;
@@ -57,7 +57,7 @@ struct Check<'a> {
     refused: Refusals,
 }
 
-pub(super) fn check(
+pub(crate) fn check(
     files: &[InputFile],
     rules: &Rules,
     listener: &mut dyn Listener,

@@ -10,10 +10,10 @@ use tercet_ledger::identity::Origin;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::files::InputFile;
-use super::input::Rules;
-use super::keys::{Stem, is_imported};
-use super::legacy::payment_keys;
+use super::draft::keys::{Stem, is_imported};
+use super::lookup::legacy::payment_keys;
+use super::read::files::InputFile;
+use super::read::input::Rules;
 use crate::failure::Failure;
 
 /// The transactions of a file, each with the `MsgId` of its message.

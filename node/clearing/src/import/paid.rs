@@ -8,54 +8,54 @@ use super::causes::Cause;
 
 /// A payment from one account to another.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Paid {
-    pub(super) seq: u64,
-    pub(super) key: String,
-    pub(super) content_hash: Bytes,
-    pub(super) debited: String,
-    pub(super) credited: String,
-    pub(super) minor_units: i64,
-    pub(super) currency: String,
-    pub(super) references: v1::References,
+pub(crate) struct Paid {
+    pub(crate) seq: u64,
+    pub(crate) key: String,
+    pub(crate) content_hash: Bytes,
+    pub(crate) debited: String,
+    pub(crate) credited: String,
+    pub(crate) minor_units: i64,
+    pub(crate) currency: String,
+    pub(crate) references: v1::References,
     /// The date that it has asked for, and the one in which it lies.
-    pub(super) dates: [Option<BusinessDate>; 2],
+    pub(crate) dates: [Option<BusinessDate>; 2],
     /// What the journal has kept of its element. Empty, too, if no import has made it.
-    pub(super) xml: Bytes,
+    pub(crate) xml: Bytes,
     /// Whether its entry has several payers and payees, so that another bank may have paid this one.
-    pub(super) is_payer_unknown: bool,
+    pub(crate) is_payer_unknown: bool,
     /// Whether its entry may also move a CUSTOMER account, which a return between the banks would leave as it is.
-    pub(super) moves_wallet: bool,
+    pub(crate) moves_wallet: bool,
     /// Only of a POST.
-    pub(super) held: Option<Held>,
+    pub(crate) held: Option<Held>,
 }
 
 /// The hold of a POST. A bank may know the payment by these facts instead of the POST's own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Held {
-    pub(super) key: String,
-    pub(super) date: Option<BusinessDate>,
+pub(crate) struct Held {
+    pub(crate) key: String,
+    pub(crate) date: Option<BusinessDate>,
     /// What it has reserved for the credited account, and what all its POSTs have paid to that.
-    pub(super) reserved: i128,
-    pub(super) posted: i128,
+    pub(crate) reserved: i128,
+    pub(crate) posted: i128,
 }
 
 /// How much a return gives back of each entry of its payment, in minor units. The first share gets the return's own key.
-pub(super) type Shares = Vec<(Paid, i64)>;
+pub(crate) type Shares = Vec<(Paid, i64)>;
 
 /// How a return is booked, and what the earlier returns of a payment with several POSTs mean for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Division {
-    pub(super) shares: Shares,
+pub(crate) struct Division {
+    pub(crate) shares: Shares,
     /// Whether the shares were chosen among several POSTs that had enough left. A concurrent return can outdate that choice.
-    pub(super) has_chosen_posts: bool,
+    pub(crate) has_chosen_posts: bool,
     /// Whether the payment has several POSTs.
-    pub(super) is_of_parts: bool,
+    pub(crate) is_of_parts: bool,
     /// The key of the payment's first entry.
-    pub(super) payment_key: String,
+    pub(crate) payment_key: String,
     /// The keys of all its entries.
-    pub(super) part_keys: Vec<String>,
+    pub(crate) part_keys: Vec<String>,
     /// The seqs of the earlier returns that it does not repeat as a whole, although a share may look like one of theirs.
-    pub(super) compared: Vec<u64>,
+    pub(crate) compared: Vec<u64>,
     /// Why it is not booked, if it repeats one.
-    pub(super) repetition: Option<Cause>,
+    pub(crate) repetition: Option<Cause>,
 }

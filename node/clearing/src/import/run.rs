@@ -10,19 +10,20 @@ use tercet_iso20022::read::Form;
 use tercet_ledger::doubts::import_during;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
-use super::answers::Answers;
-use super::books::Books;
+use super::answer::answers::Answers;
+use super::answer::report::Report;
+use super::book::send::Sender;
 use super::causes::Cause;
-use super::entries::PAYLOAD_BYTES;
-use super::files::InputFile;
-use super::input::{Content, Instruction, Part, Rules};
-use super::keys::Key;
-use super::report::Report;
-use super::returns::MAX_RETURNS;
-use super::send::Sender;
+use super::draft::entries::PAYLOAD_BYTES;
+use super::draft::keys::Key;
+use super::lookup::books::Books;
+use super::lookup::groups;
+use super::lookup::returns::MAX_RETURNS;
+use super::read::doubts;
+use super::read::files::InputFile;
+use super::read::input::{Content, Instruction, Part, Rules};
 use super::slots::{MAX_DRAFTS, Slot, State};
 use super::verdict::Verdict;
-use super::{doubts, groups};
 use crate::Notice;
 use crate::failure::Failure;
 
@@ -46,7 +47,7 @@ struct Run<'r, 'l> {
 }
 
 /// Books and answers the files.
-pub(super) async fn run(
+pub(crate) async fn run(
     books: &Books<'_>,
     answers: Option<&Answers<'_>>,
     files: &[InputFile],
@@ -206,7 +207,7 @@ fn next_chunk<'a>(orders: &mut impl Iterator<Item = Order<'a>>, most: usize) -> 
 mod tests {
     use tercet_iso20022::message::Transaction;
 
-    use super::super::input::{example, example_instruction};
+    use super::super::read::input::{example, example_instruction};
     use super::*;
 
     #[test]

@@ -10,7 +10,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 
 use super::causes::{CODES, Cause, Finality};
-use super::payload::asked_date;
+use super::draft::payload::asked_date;
 
 /// The payload of the NOTE that records a rejection.
 #[derive(Default, Serialize, Deserialize)]
@@ -29,18 +29,18 @@ impl Rejection {
 }
 
 /// The date that the transaction of an entry or a rejection has asked for.
-pub(super) fn stored_date(stored: &v1::StoredEntry) -> Option<BusinessDate> {
+pub(crate) fn stored_date(stored: &v1::StoredEntry) -> Option<BusinessDate> {
     Rejection::of(stored)
         .map_or_else(|| asked_date(stored.entry.as_ref()?), |it| BusinessDate::parse(&it.date))
 }
 
 /// What has become of a transaction. One is kept for each of a message's transactions, so only a recorded rejection owns a text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Verdict {
+pub(crate) struct Verdict {
     /// The entry that it has in the journal, booked or refused.
-    pub(super) entry: Option<Booking>,
+    pub(crate) entry: Option<Booking>,
     /// None: it is booked.
-    pub(super) cause: Option<Cause>,
+    pub(crate) cause: Option<Cause>,
     /// The sentence that its bank was told.
     told: Option<Box<str>>,
     is_rolled: bool,
@@ -48,12 +48,12 @@ pub(super) struct Verdict {
 
 impl Verdict {
     /// The verdict on a transaction that has no entry.
-    pub(super) const fn unrecorded(cause: Cause) -> Self {
+    pub(crate) const fn unrecorded(cause: Cause) -> Self {
         Self { entry: None, cause: Some(cause), told: None, is_rolled: false }
     }
 
     /// The payload of the NOTE from which [`Verdict::of_stored`] gives the same answer.
-    pub(super) fn rejection(it: &Transaction<'_>, cause: Cause) -> Vec<u8> {
+    pub(crate) fn rejection(it: &Transaction<'_>, cause: Cause) -> Vec<u8> {
         let (code, why) = Self::unrecorded(cause)
             .reason(it)
             .map(|it| (it.code.to_owned(), it.sentence))
@@ -63,7 +63,7 @@ impl Verdict {
     }
 
     /// The verdict that lies under a transaction's key.
-    pub(super) fn of_stored(stored: &v1::StoredEntry) -> Self {
+    pub(crate) fn of_stored(stored: &v1::StoredEntry) -> Self {
         let Some(Rejection { code, why, .. }) = Rejection::of(stored) else {
             return Self::of_entry(stored, stored.entry.as_ref().and_then(asked_date));
         };
@@ -72,7 +72,7 @@ impl Verdict {
     }
 
     /// The verdict on an entry that has asked for the business date `asked`. Its first posting is the debit.
-    pub(super) fn of_entry(stored: &v1::StoredEntry, asked: Option<BusinessDate>) -> Self {
+    pub(crate) fn of_entry(stored: &v1::StoredEntry, asked: Option<BusinessDate>) -> Self {
         let cause = stored.refused.as_ref().map(|told| {
             match EntryResult::from_proto(Some(told)).and_then(EntryResult::refused) {
                 Some(refused) if (refused.reason, refused.posting) == (Reason::LimitExceeded, Some(1)) => {
@@ -88,11 +88,11 @@ impl Verdict {
     }
 
     /// Where it is booked.
-    pub(super) fn booking(&self) -> Option<Booking> {
+    pub(crate) fn booking(&self) -> Option<Booking> {
         self.entry.filter(|_| self.cause.is_none())
     }
 
-    pub(super) fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         match self.cause.map(|cause| cause.answer().0) {
             Some(Finality::Pending) => Status::Pending,
             Some(_) => Status::Rejected,
@@ -102,7 +102,7 @@ impl Verdict {
     }
 
     /// Why `transaction`, whose verdict this is, is not booked.
-    pub(super) fn reason(&self, transaction: &Transaction<'_>) -> Option<StatusReason> {
+    pub(crate) fn reason(&self, transaction: &Transaction<'_>) -> Option<StatusReason> {
         let (code, why) = reason(transaction, Some(self.cause?))?;
         let sentence = match (&self.told, self.cause) {
             (Some(told), _) => told.to_string(),
@@ -114,7 +114,7 @@ impl Verdict {
 }
 
 /// The code and the sentence of a transaction's fault, or else of `cause`.
-pub(super) fn reason<'t>(it: &'t Transaction<'_>, cause: Option<Cause>) -> Option<(&'static str, &'t str)> {
+pub(crate) fn reason<'t>(it: &'t Transaction<'_>, cause: Option<Cause>) -> Option<(&'static str, &'t str)> {
     let fault = it.fault.as_ref().map(|fault| (fault.code.code(), fault.sentence.as_str()));
     fault.or(cause.map(Cause::answer).map(|(_, code, sentence)| (code, sentence)))
 }
@@ -123,7 +123,7 @@ pub(super) fn reason<'t>(it: &'t Transaction<'_>, cause: Option<Cause>) -> Optio
 mod tests {
     use tercet_proto::canonical::Refused;
 
-    use super::super::input::example;
+    use super::super::read::input::example;
     use super::*;
 
     fn answer(verdict: &Verdict) -> (&'static str, &'static str) {
