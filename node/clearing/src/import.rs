@@ -8,7 +8,8 @@
 //! - A message is answered only when the outcome of all its transactions is known.
 //! - Memory does not grow with the number of files: one large file is held at a time, or a few MiB of small ones.
 //!
-//! `run` takes the files through five stages. The look-up comes before the draft, because an answer is replayed before any rule runs.
+//! `run` takes the files through five stages, of which `decide` orders the middle three. The look-up comes before the draft, because an
+//! answer is replayed before any rule runs.
 //!
 //! | stage | purpose | result |
 //! |---|---|---|
@@ -30,6 +31,7 @@ mod book;
 mod causes;
 mod check;
 mod contents;
+mod decide;
 mod draft;
 mod lookup;
 mod paid;

@@ -5,7 +5,9 @@
 //! | module | purpose |
 //! |---|---|
 //! | `send` | the requests, in the order of the files |
+//! | `duplicates` | what the ledger's refusal of a duplicate means |
 //! | `definitions` | the NOTEs that name a message's version |
 
 pub(super) mod definitions;
+mod duplicates;
 pub(super) mod send;

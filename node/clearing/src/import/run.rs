@@ -12,8 +12,8 @@ use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answer::answers::Answers;
 use super::answer::report::Report;
-use super::book::send::Sender;
 use super::causes::Cause;
+use super::decide::Decider;
 use super::draft::entries::PAYLOAD_BYTES;
 use super::draft::keys::Key;
 use super::lookup::books::Books;
@@ -41,7 +41,7 @@ type Order<'a> = (usize, Instruction<'a>);
 
 struct Run<'r, 'l> {
     books: &'r Books<'r>,
-    sender: Sender<'r>,
+    decider: Decider<'r>,
     answers: Option<&'r Answers<'r>>,
     report: &'r mut Report<'l>,
 }
@@ -54,7 +54,7 @@ pub(crate) async fn run(
     rules: &Rules,
     report: &mut Report<'_>,
 ) -> Result<(), Failure> {
-    let mut run = Run { books, sender: Sender::new(books), answers, report };
+    let mut run = Run { books, decider: Decider::new(books), answers, report };
     let with_returns = run.pass(Pass::Payments, files.iter().collect(), rules).await?;
     run.pass(Pass::Returns, with_returns, rules).await.map(drop)
 }
@@ -172,7 +172,7 @@ impl Run<'_, '_> {
                 Slot { state: State::Decided(cause.into()), ..slot }
             });
             let mut slots = Vec::from_iter(slots);
-            let sent = self.sender.decide(&mut slots).await;
+            let sent = self.decider.decide(&mut slots).await;
             for (slot, (at, transaction)) in slots.into_iter().zip(&chunk) {
                 let State::Decided(mut outcome) = slot.state else { continue };
                 if Key::parse(&outcome.key).is_some() && !known[*at].insert(outcome.key.clone()) {

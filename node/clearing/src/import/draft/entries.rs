@@ -51,6 +51,23 @@ impl Terms {
             Ok(Self { date, entry_date: calendar.entry_date(date), amount })
         }
     }
+
+    /// The same, with the transaction's objection and the operator's word.
+    pub(crate) fn for_instruction(
+        it: &Instruction<'_>,
+        calendar: &Calendar,
+        currencies: &[CurrencySpec],
+    ) -> Result<Self, Cause> {
+        match (Self::of(it, calendar, currencies), it.objection) {
+            _ if it.fault.is_some() => Err(Cause::Fault),
+            (Err(_), Some(cause)) => Err(cause),
+            // Its date may have closed while it waited for the operator.
+            (Ok(terms), _) if it.is_confirmed() => {
+                Ok(Self { entry_date: calendar.today.unwrap_or(terms.entry_date), ..terms })
+            }
+            (terms, _) => terms,
+        }
+    }
 }
 
 /// An entry that is ready to be sent, but for its key.

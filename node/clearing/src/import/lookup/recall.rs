@@ -15,10 +15,10 @@ use super::details::{Details, compare, has_references_and_amount_of, outcome_by}
 use super::legacy::{self, Earlier};
 use super::tombstones::{is_tombstone, left_out_key};
 use crate::import::causes::Cause;
-use crate::import::draft::keys::{LAST_ATTEMPT, Stem, is_given, rejected_row_key};
+use crate::import::draft::keys::{LAST_ATTEMPT, Stem, is_given, is_imported, rejected_row_key};
 use crate::import::read::columns::without_progress;
 use crate::import::read::input::Instruction;
-use crate::import::slots::{Outcome, Slot, State};
+use crate::import::slots::{Outcome, Remark, Slot, State};
 use crate::import::verdict::stored_date;
 
 /// The keys under which a transaction's answer may lie.
@@ -164,6 +164,27 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
     let is_left_out = places.left_out.iter().any(|key| !found.of(key).is_empty()) && !it.is_confirmed();
     let bar = bar.or(is_edited.then_some(Cause::ChangedRejection)).or(is_left_out.then_some(Cause::LeftOut));
     bar.filter(|_| it.objection.is_none()).map(State::Barred)
+}
+
+/// A bank knows of its returns, so only what a program or an operator has undone is worth a remark.
+pub(crate) async fn drop_remarks_on_returns(
+    books: &Books<'_>,
+    slots: &mut [Slot<'_>],
+) -> Result<(), ClientError> {
+    let reversed = slots.iter_mut().filter_map(|slot| match &mut slot.state {
+        State::Decided(Outcome { remark: remark @ Some(_), .. }) => {
+            if let Some(Remark::Reversed(seq)) = *remark { Some((seq, remark)) } else { None }
+        }
+        _ => None,
+    });
+    let reversed = Vec::from_iter(reversed);
+    let last = books.by_seqs(reversed.iter().map(|(seq, _)| *seq)).await?;
+    for (seq, remark) in reversed {
+        if last.get(&seq).and_then(|stored| stored.entry.as_ref()).is_none_or(is_imported) {
+            *remark = None;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
