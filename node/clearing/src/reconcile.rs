@@ -142,7 +142,7 @@ async fn names(client: &Client, journal: &v1::Journal, request: Request<'_>) -> 
     let accounts = client.accounts(&journal.name, None).await?;
     let rules: Vec<&v1::AccountRule> = accounts.iter().filter_map(|account| account.rule.as_ref()).collect();
     let own = rules.iter().find(|rule| rule.account == request.account);
-    let mut names = Names::of(request.account);
+    let mut names = Names::for_account(request.account);
     if own.is_none() && journal.accounts() == v1::AccountsRule::Declared {
         client.account(&journal.name, request.account).await?;
     } else if own.is_none() && client.balances(&journal.name, Some(request.account)).await?.is_empty() {

@@ -164,7 +164,8 @@ impl Signer {
     /// One by SM2 cannot be checked here, so it is made again.
     fn sign<'a>(
         &self,
-        (lists, name): (&Path, &str),
+        lists: &Path,
+        name: &str,
         subject: &str,
         dir: &Path,
         files: impl Iterator<Item = &'a str>,
@@ -201,7 +202,7 @@ impl Signer {
         dir: &Path,
         files: impl Iterator<Item = &'a str>,
     ) -> Result<(), SigningError> {
-        self.sign((lists, FOLDER), subject, dir, files)
+        self.sign(lists, FOLDER, subject, dir, files)
     }
 
     /// Signs each file by a list beside it, for a folder that grows or whose files go to several receivers.
@@ -213,7 +214,7 @@ impl Signer {
         files.into_iter().try_for_each(|path| {
             let (dir, name) =
                 (path.parent().unwrap_or(path), path.file_name().unwrap_or_default().to_string_lossy());
-            self.sign((dir, &name), &format!("journal {journal}, file {name}"), dir, [&*name].into_iter())
+            self.sign(dir, &name, &format!("journal {journal}, file {name}"), dir, [&*name].into_iter())
         })
     }
 }

@@ -146,7 +146,7 @@ pub struct Latency {
 
 impl Latency {
     /// By the nearest rank, so each figure was measured. None: there is no sample.
-    pub fn of(mut samples_ms: Vec<f64>) -> Option<Self> {
+    pub fn from_samples(mut samples_ms: Vec<f64>) -> Option<Self> {
         samples_ms.sort_by(f64::total_cmp);
         let at = |percent: usize| samples_ms.get((samples_ms.len() * percent).div_ceil(100).checked_sub(1)?);
         Some(Self { appends: samples_ms.len() as u64, p50_ms: *at(50)?, p99_ms: *at(99)?, max_ms: *at(100)? })
@@ -246,7 +246,9 @@ mod tests {
 
     #[test]
     fn percentiles_are_values_that_were_measured() {
-        let of = |samples| Latency::of(samples).map(|one| (one.appends, one.p50_ms, one.p99_ms, one.max_ms));
+        let of = |samples| {
+            Latency::from_samples(samples).map(|one| (one.appends, one.p50_ms, one.p99_ms, one.max_ms))
+        };
         assert_eq!(of(Vec::new()), None);
         assert_eq!(of(vec![7.0]), Some((1, 7.0, 7.0, 7.0)));
         assert_eq!(of((1..=200).rev().map(f64::from).collect()), Some((200, 100.0, 198.0, 200.0)));

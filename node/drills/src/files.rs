@@ -22,13 +22,13 @@ pub fn read(json: &[u8]) -> Result<(Summary, String, Option<f64>), String> {
         return Ok((report.summary(json), report.begun, report.targets.rto_ms));
     }
     let report = Report::from_json(json)?;
-    Ok((Summary::of(&report, json), report.begun, Some(report.targets.rto.0.as_secs_f64() * 1e3)))
+    Ok((Summary::from_report(&report, json), report.begun, Some(report.targets.rto.0.as_secs_f64() * 1e3)))
 }
 
 /// The page of a report. None: the bytes are no report.
 pub fn render(json: &[u8]) -> Option<String> {
     let restore = RestoreReport::from_json(json).map(|report| report.page());
-    restore.or_else(|| Report::from_json(json).ok().as_ref().map(page::of))
+    restore.or_else(|| Report::from_json(json).ok().as_ref().map(page::render))
 }
 
 /// Writes the report of a drill and its page. Returns the report's bytes.
@@ -36,7 +36,7 @@ pub fn render(json: &[u8]) -> Option<String> {
 /// # Errors
 /// A file cannot be written.
 pub fn write_report(out: &Path, report: &mut Report) -> Result<Vec<u8>, Error> {
-    report.page_sha256 = Some(write_page(out, &page::of(report))?);
+    report.page_sha256 = Some(write_page(out, &page::render(report))?);
     let json = report.to_json()?;
     write(out, "report.json", &json)?;
     Ok(json)

@@ -17,7 +17,7 @@ pub struct Leader {
 
 impl Leader {
     /// None: no node says that it leads this group.
-    pub fn of(views: &[NodeView], group: u32) -> Option<Self> {
+    pub fn of_group(views: &[NodeView], group: u32) -> Option<Self> {
         let (name, _) = leader_of(views, group)?;
         let node = &views.iter().find(|view| view.info.name == name)?.info;
         Some(Self { node: node.name.clone(), zone: node.zone.clone(), site: node.site.clone() })

@@ -216,7 +216,7 @@ impl<'r> Run<'r> {
             // Before the report: clients may have to wait for longer than the step takes.
             let leader = if has_passed {
                 self.recovered(probe).await?;
-                Leader::of(&locked(&self.well), probe.group())
+                Leader::of_group(&locked(&self.well), probe.group())
             } else {
                 None
             };
@@ -234,7 +234,7 @@ impl<'r> Run<'r> {
         if !step.names_leader_zone() {
             let views =
                 if step.external().is_some() { locked(&self.well).clone() } else { self.gather().await };
-            return Ok(Leader::of(&views, group));
+            return Ok(Leader::of_group(&views, group));
         }
         let begun = Instant::now();
         loop {
@@ -249,7 +249,7 @@ impl<'r> Run<'r> {
             };
             match outlook.of_step(step, Some(group)).await.map_err(|error| self.host.explain(error))? {
                 Ok(_) => {
-                    let leader = Leader::of(&views, group);
+                    let leader = Leader::of_group(&views, group);
                     *locked(&self.well) = views;
                     return Ok(leader);
                 }

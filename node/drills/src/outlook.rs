@@ -105,7 +105,7 @@ pub async fn probe_group(client: &Client, drill: &Drill) -> Option<u32> {
 /// The zones that the leader's zone can stand for now: that of this group's leader, or those of all leaders if the group is unknown.
 fn leader_zones(views: &[NodeView], group: Option<u32>) -> Result<BTreeSet<String>, String> {
     let zone_of = |group| {
-        let leader = Leader::of(views, group).ok_or_else(|| format!("group {group} has no leader"));
+        let leader = Leader::of_group(views, group).ok_or_else(|| format!("group {group} has no leader"));
         leader.map(|leader| leader.zone)
     };
     group.map_or_else(|| groups(views), |group| vec![group]).into_iter().map(zone_of).collect()

@@ -33,7 +33,7 @@ figure{margin:16px 0;break-inside:avoid}figcaption{color:var(--muted);font-size:
 .checks td{display:block;padding:0;border:0}.checks tr:first-child{display:none}}";
 
 /// The page of a report.
-pub(crate) fn of(report: &Report) -> String {
+pub(crate) fn render(report: &Report) -> String {
     let body = html! {
         h1 { "Drill " (report.drill) }
         (verdict(&report.verdict_in_words(), report.passed(), report.reservation().is_some(), &report.not_tested))

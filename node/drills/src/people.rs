@@ -25,7 +25,7 @@ pub struct People {
 
 impl People {
     /// Reads an approval that the cluster has accepted. None: it does not cover this call.
-    pub fn of(approval: &v1::Approval, call: &Call, table: Option<&Table>) -> Option<Self> {
+    pub fn from_approval(approval: &v1::Approval, call: &Call, table: Option<&Table>) -> Option<Self> {
         let asked = Asked::parse(&approval.asked).ok().filter(|asked| asked.calls.contains(call))?;
         let signer = |one: &v1::Signature| {
             let certificate = one.certificates.first()?;

@@ -141,7 +141,7 @@ impl Probe {
     pub(crate) fn latency(&self, time: Range<Instant>) -> Option<Latency> {
         let took_ms = |one: &Acknowledged| Some(ms_between(one.at, one.at + one.took?));
         let told = locked(&self.told);
-        Latency::of(
+        Latency::from_samples(
             told.acknowledged.iter().filter(|one| time.contains(&one.at)).filter_map(took_ms).collect(),
         )
     }

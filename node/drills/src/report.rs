@@ -371,7 +371,7 @@ pub struct Summary {
 
 impl Summary {
     /// Summarises a report that was written as `json`.
-    pub fn of(report: &Report, json: &[u8]) -> Self {
+    pub fn from_report(report: &Report, json: &[u8]) -> Self {
         Self {
             drill: report.id.clone(),
             verdict: report.verdict.clone(),
@@ -480,13 +480,13 @@ mod tests {
         let verdict = |failure: &str, samples: &[f64], loss: Loss| {
             let (mut drill, mut report) = report(Some(900.0), loss.city_missing);
             let mut seen = Witnessed { failure: failure.into(), ..Witnessed::default() };
-            seen.latency.before = Latency::of(samples.to_vec());
+            seen.latency.before = Latency::from_samples(samples.to_vec());
             (drill.targets.rpo, report.steps[0].external) = (5, Some(seen));
             report.takeover =
                 Some(TakenOver { epoch: 2, loss: Some(loss), certificate: vec!["<b>".into()], people: None });
             report.conclude(&drill, true);
             assert_eq!(Report::from_json(&report.to_json().unwrap()).unwrap(), report);
-            let page = crate::page::of(&report);
+            let page = crate::page::render(&report);
             assert!(page.contains(IS_EXTERNAL) && page.contains("&lt;b&gt;") && !page.contains("<b>"));
             report.verdict
         };
@@ -591,7 +591,7 @@ mod tests {
             let (_, mut report) = report(Some(54.0), 0);
             let stages = vec![Timed { what: String::new(), from_ms: 0.0, lasts_ms: 4_000.0 }; 2];
             let mut witnessed = Witnessed { stages, ..Witnessed::default() };
-            witnessed.latency.before = Latency::of(vec![1.0]);
+            witnessed.latency.before = Latency::from_samples(vec![1.0]);
             let seen = StepReport { lasts_ms: 12_000.0, external: Some(witnessed), ..report.steps.remove(0) };
             report.steps = steps
                 .iter()
@@ -601,7 +601,7 @@ mod tests {
             report.conclude(&drill, true);
             assert_eq!(report.verdict, PASSED);
             assert_eq!(Report::from_json(&report.to_json().unwrap()).unwrap(), report);
-            let (said, page) = (report.conclusion(), crate::page::of(&report));
+            let (said, page) = (report.conclusion(), crate::page::render(&report));
             if why.is_empty() {
                 assert!(report.not_tested.is_empty() && said.ends_with(": passed"), "{said}");
                 assert_eq!(said.contains("Step 2 did not test"), steps.len() == 2, "{said}");
@@ -634,7 +634,7 @@ mod tests {
         let json = include_bytes!("d48d819.json");
         let report = Report::from_json(json).unwrap();
         assert_eq!(
-            Summary::of(&report, json).report_sha256,
+            Summary::from_report(&report, json).report_sha256,
             "eb9124a73c9845af5b80cd4a4aa568bcdb5a19ebf5a5d60622e4d661792e739c"
         );
         assert_eq!(report.to_json().unwrap(), json, "that release refuses a report with any other field");
@@ -648,7 +648,7 @@ mod tests {
         assert_eq!(Report::from_json(&json).unwrap(), report);
         let tampered = String::from_utf8(json.clone()).unwrap().replace("900.0", "90.0");
         let read = Report::from_json(tampered.as_bytes()).unwrap();
-        assert_ne!(Summary::of(&report, &json), Summary::of(&read, tampered.as_bytes()));
+        assert_ne!(Summary::from_report(&report, &json), Summary::from_report(&read, tampered.as_bytes()));
         assert_eq!(report.business_date(), "2026-12-22");
     }
 

@@ -71,7 +71,7 @@ impl<'w> Watch<'w> {
 
     /// Who led this group in the last look.
     pub(crate) fn leader(&self, group: u32) -> Option<Leader> {
-        Leader::of(&locked(&self.latest), group)
+        Leader::of_group(&locked(&self.latest), group)
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -273,7 +273,7 @@ fn confirmed_by(record: &[u8], table: Option<&Table>) -> Option<People> {
     let request = Record::decode(record).ok()?.confirmed_by;
     let call = Call::of("Takeover", &request).ok()?;
     let approval = v1::TakeoverRequest::decode(request.as_slice()).ok()?.approval;
-    Some(approval.and_then(|approval| People::of(&approval, &call, table)).unwrap_or_default())
+    Some(approval.and_then(|approval| People::from_approval(&approval, &call, table)).unwrap_or_default())
 }
 
 /// Whether something else has happened, which aborts the drill. Otherwise the step itself has failed.

@@ -100,7 +100,11 @@ impl Check<'_> {
                 *sums.entry(amount.currency).or_default() += i128::from(amount.minor_units);
             }
             if self.listener.wants_findings() {
-                self.listener.finding(&Finding::Checked { described: Described::of(&it), refusal, why })?;
+                self.listener.finding(&Finding::Checked {
+                    described: Described::from_instruction(&it),
+                    refusal,
+                    why,
+                })?;
             }
         }
         let sum = |(currency, sum): (CurrencySpec, i128)| {

@@ -22,7 +22,7 @@ struct Rejection {
 }
 
 impl Rejection {
-    fn of(stored: &v1::StoredEntry) -> Option<Self> {
+    fn from_note(stored: &v1::StoredEntry) -> Option<Self> {
         let note = stored.entry.as_ref().filter(|entry| entry.kind() == v1::entry::Kind::Note)?;
         Some(serde_json::from_slice(&note.payload).unwrap_or_default())
     }
@@ -30,7 +30,7 @@ impl Rejection {
 
 /// The date that the transaction of an entry or a rejection has asked for.
 pub(crate) fn stored_date(stored: &v1::StoredEntry) -> Option<BusinessDate> {
-    Rejection::of(stored)
+    Rejection::from_note(stored)
         .map_or_else(|| asked_date(stored.entry.as_ref()?), |it| BusinessDate::parse(&it.date))
 }
 
@@ -64,7 +64,7 @@ impl Verdict {
 
     /// The verdict that lies under a transaction's key.
     pub(crate) fn of_stored(stored: &v1::StoredEntry) -> Self {
-        let Some(Rejection { code, why, .. }) = Rejection::of(stored) else {
+        let Some(Rejection { code, why, .. }) = Rejection::from_note(stored) else {
             return Self::of_entry(stored, stored.entry.as_ref().and_then(asked_date));
         };
         let code = CODES.into_iter().find(|known| *known == code).unwrap_or("NARR");

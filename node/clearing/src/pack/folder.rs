@@ -88,15 +88,15 @@ impl Staging {
     /// # Errors
     /// `out` has other files than those of a pack, or another run makes a pack there.
     pub(super) fn new(out: &Path) -> Result<Self, Error> {
-        Self::of(out, is_pack_file)
+        Self::lock(out, is_pack_file)
     }
 
     /// The same for the signatures beside a pack.
     pub(super) fn for_signatures(out: &Path) -> Result<Self, Error> {
-        Self::of(out, is_signed_file)
+        Self::lock(out, is_signed_file)
     }
 
-    fn of(out: &Path, is_own: IsOwn) -> Result<Self, Error> {
+    fn lock(out: &Path, is_own: IsOwn) -> Result<Self, Error> {
         let failed = |error| Error::Io { folder: out.to_owned(), error };
         let target = out.canonicalize().or_else(|_| std::path::absolute(out)).map_err(failed)?;
         let is_in_use = std::env::current_dir().is_ok_and(|current| current.starts_with(&target));

@@ -113,7 +113,7 @@ fn kinds(file: &Item, journal: &Item) -> impl Iterator<Item = Kind> {
 
 /// Compares them.
 pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a> {
-    let pairs = Pairs::of(&source.items, &books.items);
+    let pairs = Pairs::match_items(&source.items, &books.items);
     let each =
         || source.items.iter().zip(&pairs.of_file).map(|(item, at)| (item, at.map(|at| &books.items[at])));
     let paired = || each().filter_map(|(item, other)| Some((item, other?)));
@@ -246,7 +246,7 @@ fn is_within(item: &Item, period: Option<(BusinessDate, BusinessDate)>) -> bool 
 struct Movements(BTreeMap<([u8; 3], Option<BusinessDate>), i128>);
 
 impl Movements {
-    fn of(items: &[Item], period: Option<(BusinessDate, BusinessDate)>) -> Self {
+    fn sum(items: &[Item], period: Option<(BusinessDate, BusinessDate)>) -> Self {
         let mut sums = BTreeMap::new();
         for item in items.iter().filter(|item| is_within(item, period)) {
             let sum: &mut i128 = sums.entry((item.currency.code, item.date)).or_default();
@@ -276,7 +276,7 @@ fn balances(source: &Source, books: &Books, has_differences: bool) -> Vec<Compar
     let mut stated: Vec<&StatedBalance> = source.balances.iter().filter(is_compared).collect();
     stated.sort_by_key(|stated| (stated.currency.code, stated.date, stated.edge));
     let (in_file, in_journal) =
-        (Movements::of(&source.items, books.period), Movements::of(&books.items, books.period));
+        (Movements::sum(&source.items, books.period), Movements::sum(&books.items, books.period));
     let mut unexplained = BTreeMap::new();
     let compare = |stated: &StatedBalance| {
         let opening = books.opening.get(&stated.currency.code).copied().unwrap_or(0);

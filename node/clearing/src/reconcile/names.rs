@@ -42,7 +42,7 @@ pub(super) struct Names {
 
 impl Names {
     /// Of an account that the file calls by its name.
-    pub(super) fn of(account: &str) -> Self {
+    pub(super) fn for_account(account: &str) -> Self {
         Self { account: account.into(), own: account.into(), ..Self::default() }
     }
 
@@ -145,7 +145,8 @@ impl Names {
 /// The account `A` of `AAAACNBJ`, among other banks.
 #[cfg(test)]
 pub(super) fn example() -> Names {
-    let mut names = Names { participant: "AAAACNBJ".into(), house: "HOUSCNBJ".into(), ..Names::of("A") };
+    let mut names =
+        Names { participant: "AAAACNBJ".into(), house: "HOUSCNBJ".into(), ..Names::for_account("A") };
     for (account, participant) in [
         ("A", "AAAACNBJ"),
         ("A200", "AAAACNBJ200"),

@@ -120,7 +120,7 @@ pub(super) struct Pairs {
 }
 
 impl Pairs {
-    pub(super) fn of(file: &[Item], journal: &[Item]) -> Self {
+    pub(super) fn match_items(file: &[Item], journal: &[Item]) -> Self {
         let mut pairs = Self { of_file: vec![None; file.len()], is_paired: vec![false; journal.len()] };
         let mut pass = |link, likeness: Likeness, conflict| {
             pairs.pass(file, journal, link, Likeness { bank: true, ..likeness }, conflict);

@@ -26,7 +26,7 @@ pub enum Parsed {
 }
 
 impl Parsed {
-    pub fn of(bytes: Vec<u8>, mut options: Options) -> Result<Self, FileError> {
+    pub fn parse(bytes: Vec<u8>, mut options: Options) -> Result<Self, FileError> {
         if Form::of(&bytes) == Form::Xml {
             let mut messages = read_xml_in(bytes, options.encoding).map_err(unreadable)?;
             messages.iter_mut().for_each(|message| message.set_zone(options.zone.clone()));
@@ -85,7 +85,7 @@ mod tests {
     fn read_in(text: &str, zone: &str) -> String {
         let options = Options { zone: zone.parse().ok(), ..Options::default() };
         let names = super::super::names::example();
-        let source = match Parsed::of(text.into(), options).and_then(|file| file.source(&names, &[])) {
+        let source = match Parsed::parse(text.into(), options).and_then(|file| file.source(&names, &[])) {
             Ok(source) => source,
             Err(error) => return error.to_string(),
         };

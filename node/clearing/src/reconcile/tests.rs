@@ -33,7 +33,8 @@ fn books() -> Books {
 /// The kinds of the differences, and after a bar what was not compared. The file need not have every posting.
 fn verdict_on(mut books: Books, text: &str, claim: Claim) -> String {
     let known = [CurrencySpec::of_iso("CNY").unwrap()];
-    let read = Parsed::of(text.into(), Options::default()).and_then(|file| file.source(&books.names, &known));
+    let read =
+        Parsed::parse(text.into(), Options::default()).and_then(|file| file.source(&books.names, &known));
     let mut source = match read {
         Ok(source) => Source { claim, ..source },
         Err(error) => return error.to_string(),
@@ -106,7 +107,7 @@ fn a_bank_without_payments_agrees_only_with_rows_that_are_certainly_between_othe
         let text = format!("date,from,to,amount,currency\n{}", String::from_iter(lines));
         let books = Books { items: Vec::from_iter(posting.cloned()), ..books() };
         let read =
-            Parsed::of(text.into(), Options::default()).and_then(|file| file.source(&books.names, &[]));
+            Parsed::parse(text.into(), Options::default()).and_then(|file| file.source(&books.names, &[]));
         let source = Source { claim, ..read.unwrap() };
         let result = compare(&source, &books);
         assert_eq!(result.count() == 0 && !result.is_vacuous(), agrees, "{rows} {claim:?}");

@@ -122,7 +122,7 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     let overrides = args.anyway.given()?;
     warn_if_odd(&args.account);
     let bytes = load(&args.file).map_err(|error| args.in_file(Failure::input(error.to_string())))?;
-    let file = Parsed::of(bytes, args.table.options()).map_err(|error| args.in_file(error.into()))?;
+    let file = Parsed::parse(bytes, args.table.options()).map_err(|error| args.in_file(error.into()))?;
 
     let client = args.endpoint.connect()?;
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;

@@ -168,7 +168,7 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     let (given, is_run) = (args.approval.given()?, drill.mode == Mode::Live && is_fit);
     let table =
         if who.is_some() && (is_run || given.is_some()) { access_table(&client).await? } else { None };
-    let people = given.and_then(|(approval, _)| People::of(&approval, &begins, table.as_ref()));
+    let people = given.and_then(|(approval, _)| People::from_approval(&approval, &begins, table.as_ref()));
     let people = people
         .unwrap_or_else(|| People { reason: args.approval.reason().map(str::to_owned), ..People::default() });
     report.people = Some(People { operator: who.map(|who| who.to_string()), ..people });

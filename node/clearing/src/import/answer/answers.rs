@@ -53,7 +53,7 @@ struct Summary<'a> {
 }
 
 impl<'a> Summary<'a> {
-    fn of(part: &'a Part<'_>, message_type: &'a str, verdicts: &[Verdict]) -> Self {
+    fn from_verdicts(part: &'a Part<'_>, message_type: &'a str, verdicts: &[Verdict]) -> Self {
         let (mut said, mut counts, mut sender) = (Sha256::default(), Counts::default(), None);
         for (it, verdict) in part.transactions().zip(verdicts) {
             said.update(verdict.status().code());
@@ -100,7 +100,7 @@ impl<'h> Answers<'h> {
     /// Answers a part, with a verdict for each of its transactions.
     pub(crate) fn answer(&self, part: &Part<'_>, verdicts: &[Verdict], system: &str) -> Result<(), Failure> {
         let message_type = part.type_name();
-        let summary = Summary::of(part, &message_type, verdicts);
+        let summary = Summary::from_verdicts(part, &message_type, verdicts);
         if part.message().is_none() {
             return write_csv(&part.file.answer_path(&self.folder, &summary.id, CSV_ANSWER), part, verdicts)
                 .map_err(unwritten);

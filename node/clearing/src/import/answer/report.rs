@@ -63,7 +63,7 @@ impl<'a> Described<'a> {
         }
     }
 
-    pub(crate) fn of(it: &Instruction<'a>) -> Self {
+    pub(crate) fn from_instruction(it: &Instruction<'a>) -> Self {
         let or = |text: &str, value: Option<String>| {
             if text.is_empty() { value.unwrap_or_default() } else { text.into() }
         };
@@ -304,7 +304,7 @@ impl<'a> Report<'a> {
             replayed: outcome.is_known,
         });
         let (reason, why) = reason.as_ref().map_or(("", ""), |reason| (reason.code, &reason.sentence));
-        let mut described = Described::of(it);
+        let mut described = Described::from_instruction(it);
         described
             .warnings
             .extend(remarks.into_iter().map(|(_, text)| text).chain(advice_on_doubt(it, outcome)));

@@ -34,7 +34,7 @@ pub(crate) struct Terms {
 
 impl Terms {
     /// Checks a transaction against the journal's business date and currencies.
-    pub(crate) fn of(
+    pub(crate) fn check(
         it: &Transaction<'_>,
         calendar: &Calendar,
         currencies: &[CurrencySpec],
@@ -58,7 +58,7 @@ impl Terms {
         calendar: &Calendar,
         currencies: &[CurrencySpec],
     ) -> Result<Self, Cause> {
-        match (Self::of(it, calendar, currencies), it.objection) {
+        match (Self::check(it, calendar, currencies), it.objection) {
             _ if it.fault.is_some() => Err(Cause::Fault),
             (Err(_), Some(cause)) => Err(cause),
             // Its date may have closed while it waited for the operator.
@@ -224,7 +224,7 @@ mod tests {
     fn a_past_date_is_for_the_journal_to_judge_and_a_future_one_waits() {
         let cause = |today, digits| {
             let calendar = Calendar { today: BusinessDate::parse(today), ..Calendar::default() };
-            Terms::of(&example(), &calendar, &[CurrencySpec { code: *b"CNY", digits }]).err()
+            Terms::check(&example(), &calendar, &[CurrencySpec { code: *b"CNY", digits }]).err()
         };
         assert_eq!(cause("2026-01-05", 2), None);
         assert_eq!(cause("2026-02-01", 2), None);

@@ -56,7 +56,7 @@ fn names(back: &Transaction<'_>) -> impl Iterator<Item = String> {
 }
 
 impl Searched {
-    async fn of(books: &Books<'_>, entries: Vec<v1::StoredEntry>) -> Result<Self, ClientError> {
+    async fn from_entries(books: &Books<'_>, entries: Vec<v1::StoredEntry>) -> Result<Self, ClientError> {
         let mut searched = Self::default();
         for (seq, ids, legs) in held::payments(books, entries).await? {
             let names = [seq.to_string(), ids.uetr, ids.transaction_id, ids.end_to_end_id];
@@ -169,7 +169,7 @@ async fn search(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Searc
     entries.extend(old_keys.iter().flat_map(|key| old.of(key)).cloned());
     entries.extend(books.by_seqs(returns.iter().flat_map(|back| stated_seqs(back))).await?.into_values());
 
-    let named = Searched::of(books, entries.clone()).await?;
+    let named = Searched::from_entries(books, entries.clone()).await?;
     // Another return's seq may have brought one of several payments that have this one's TxId.
     let is_lost = |back: &&&Instruction<'_>| {
         !named.payment(back).is_ok_and(|it| {
@@ -207,7 +207,7 @@ async fn search(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Searc
     let keys = holds.iter().filter_map(hold_key).collect();
     entries.extend(linking_to(books.client, &books.journal, &keys, (&since, "")).await?);
     entries.extend(holds);
-    Ok(Searched { lacks_dates, ..Searched::of(books, entries).await? })
+    Ok(Searched { lacks_dates, ..Searched::from_entries(books, entries).await? })
 }
 
 fn references_of<'a>(returns: &[&Transaction<'a>]) -> Vec<&'a str> {

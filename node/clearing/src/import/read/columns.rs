@@ -107,7 +107,7 @@ pub(crate) struct Columns {
 
 impl Columns {
     /// None: the table lacks the header that the user has named as its `status`.
-    pub(crate) fn of(table: &Payments, status: Option<&str>) -> Option<Self> {
+    pub(crate) fn classify(table: &Payments, status: Option<&str>) -> Option<Self> {
         let is_status = |header: &&str| {
             let header = plain(header);
             let is_time = HEADER_SUFFIXES.split(' ').any(|suffix| {
@@ -186,7 +186,7 @@ mod tests {
             let file = format!("id,date,from,to,amount,currency,{headers}\n1,2026-01-05,A,B,1,CNY,{row}\n");
             let table = read_whole_payments(file.as_bytes(), &Options::default(), &[]).unwrap();
             let line = table.iter().next().unwrap().line;
-            let (columns, others) = (Columns::of(&table, named), table.others(line));
+            let (columns, others) = (Columns::classify(&table, named), table.others(line));
             let found =
                 columns.as_ref().map(|it| (it.stop(others, &["S20".into()]), it.details(line, others)));
             assert_eq!(found, expected, "{headers}");

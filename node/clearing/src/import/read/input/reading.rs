@@ -117,7 +117,7 @@ impl Rules {
             Warning::NoLineEnd(_) => self.is_check.then(|| (Notice::NotCheckable, warning.to_string())),
             _ => doubts::doubt_in(warning).is_none().then(|| (Notice::ReadAsSent, warning.to_string())),
         };
-        let columns = Columns::of(&payments, self.order.status_column()).ok_or_else(|| {
+        let columns = Columns::classify(&payments, self.order.status_column()).ok_or_else(|| {
             let header = quote(self.order.status_column().unwrap_or_default());
             Content::Unreadable(format!("--column status: no other column has the header {header}"), None)
         })?;
