@@ -151,7 +151,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let verb = Cli::parse().verb;
-    let filter = tercet_replica::log_filter::from_env(EnvFilter::DEFAULT_ENV, "warn");
+    let filter = tercet_program::log_filter::from_env(EnvFilter::DEFAULT_ENV, "warn");
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())

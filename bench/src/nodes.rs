@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use futures::future::join_all;
+use tercet_program::loopback::free_address;
 use tercet_proto::client::Client;
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{DiskSetting, Node, Role, Topology};
-use tercet_replica::loopback::free_address;
 use tercet_testbed::launcher::default_topology;
 use tercet_testbed::pki::Pki;
 

@@ -88,9 +88,9 @@ fn main() -> ExitCode {
     } else {
         "info"
     };
-    let filter = tercet_replica::log_filter::from_env(EnvFilter::DEFAULT_ENV, usual);
+    let filter = tercet_program::log_filter::from_env(EnvFilter::DEFAULT_ENV, usual);
     tracing_subscriber::fmt()
-        .with_writer(tercet_replica::stderr::LogWriter)
+        .with_writer(tercet_program::stderr::LogWriter)
         .with_ansi(std::io::stderr().is_terminal())
         .with_env_filter(filter)
         .with_target(false)

@@ -17,5 +17,5 @@ pub fn print(data: impl Display) -> io::Result<()> {
 
 /// Writes a line to standard error, if anybody reads it.
 pub fn notice(text: impl Display) {
-    tercet_replica::stderr::say(&text.to_string());
+    tercet_program::stderr::say(&text.to_string());
 }

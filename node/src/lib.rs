@@ -13,9 +13,10 @@ mod compiler;
 pub mod ctl;
 
 pub use tercet_ledger::{access, approval, ledger, placement};
+pub use tercet_program::{blocking, clock, html, loopback, stderr};
 pub use tercet_replica::{
-    admission, blocking, clock, data_dir, doors, epoch, html, identity, keys, level, loopback, proof, raft,
-    rebirth, replica, requests, room, stderr, succession, topology_truth,
+    admission, data_dir, doors, epoch, identity, keys, level, proof, raft, rebirth, replica, requests, room,
+    succession, topology_truth,
 };
 pub use tercet_server::{
     audit, ballast, controller, descriptors, drill, metrics, node, rpc, server, status, telemetry,

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
-use tercet_replica::loopback::free_address;
+use tercet_program::loopback::free_address;
 
 use super::servers::{Servers, find, is_at_least, version as version_of};
 use super::turn::{Loop, Turn, closed_loop};

@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use tercet_replica::loopback::free_address;
+use tercet_program::loopback::free_address;
 use tokio::process::Command;
 
 use super::servers::{Servers, find, version as version_of};

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
-use tercet_replica::loopback::free_address;
+use tercet_program::loopback::free_address;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 

@@ -7,7 +7,7 @@ mod answers;
 pub(super) mod parts;
 mod sections;
 
-use tercet_replica::html;
+use tercet_program::html;
 
 use super::disturbed;
 use super::run::{Outcome, Run, State, Step};

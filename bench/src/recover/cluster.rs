@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use tercet_program::loopback::free_address;
 use tercet_proto::client::{Client, ClientOptions};
 use tercet_proto::topology::{DiskSetting, Node, Role, Topology};
 use tercet_proto::v1;
 use tercet_proto::v1::change_member_request::Change;
-use tercet_replica::loopback::free_address;
 
 use crate::nodes::{Processes, TOPOLOGY_FILE, Usage, topology};
 

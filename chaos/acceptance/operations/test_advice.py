@@ -57,7 +57,7 @@ ASSEMBLES = {
     "node/recovery/src/salvage/repeat.rs": ["settle"],
 }
 # Style sheets, and code that reads the command line.
-NO_MESSAGES = ("node/replica/src/html.rs", "node/src/ctl.rs", "node/src/ctl/line.rs", "node/src/ctl/hold.rs")
+NO_MESSAGES = ("node/program/src/html.rs", "node/src/ctl.rs", "node/src/ctl/line.rs", "node/src/ctl/hold.rs")
 
 TOKEN = re.compile(r'''//[^\n]*|'(?:\\.|[^'\\])'|\br(#*)"(?P<raw>.*?)"\1|"(?P<text>(?:[^"\\]|\\.)*)"''', re.DOTALL)
 FLAG = re.compile(r"(?<![-\w])(?<!var\()--[a-z][a-z0-9-]*")

@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use tercet_replica::html::{self, escaped};
+use tercet_program::html::{self, escaped};
 
 use super::{Acknowledgements, Report, Verdict, classes, to_ms};
 use crate::history::{History, Places};

@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 
 use maud::{Html, html};
 use serde_json::Value;
+use tercet_program::html::page;
 use tercet_proto::money::format_count;
-use tercet_replica::html::page;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;

@@ -6,9 +6,9 @@ use maud::{Html, html};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tercet_base::hex::encode as hex;
+use tercet_program::html::page;
 use tercet_proto::canonical::sha256;
 use tercet_proto::money::format_count;
-use tercet_replica::html::page;
 
 use crate::checks::Check;
 use crate::page::{STYLE, check_table, duration, fact_table, figure, target, verdict};

@@ -13,33 +13,23 @@
 //! | [`room`] | full and stalled disks |
 //! | [`proof`] | what the remote site can prove after the loss of the city |
 //! | [`identity`], [`data_dir`], [`topology_truth`] | the owner of a data directory; access to its files; the topology in force |
-//! | [`stderr`], [`log_filter`] | log output that never blocks a node; which messages it shows |
-//! | [`clock`], [`level`] | the wall clock; the level that this version speaks |
-//! | [`blocking`] | waiting for a lock or a disk without holding up the process |
-//! | [`html`] | what reports in HTML share, also those of other programs |
-//! | [`loopback`] | addresses for clusters on one machine: tests, benchmarks, chaos |
 
 pub mod admission;
-pub mod blocking;
-pub mod clock;
 pub mod data_dir;
 pub mod doors;
 pub mod epoch;
-pub mod html;
 pub mod identity;
 pub mod keys;
 pub mod level;
-pub mod log_filter;
-pub mod loopback;
 pub mod proof;
 pub mod raft;
 pub mod rebirth;
 pub mod replica;
 pub mod requests;
 pub mod room;
-pub mod stderr;
 pub mod succession;
 pub mod topology_truth;
 pub mod turns;
 
 use tercet_ledger::{access, ledger, placement};
+use tercet_program::{blocking, clock};

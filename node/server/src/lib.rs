@@ -32,7 +32,8 @@ pub mod status;
 pub mod telemetry;
 
 use tercet_ledger::{access, approval, ledger, placement};
+use tercet_program::{clock, stderr};
 use tercet_replica::{
-    admission, clock, data_dir, doors, epoch, identity, keys, level, proof, raft, rebirth, replica, requests,
-    room, stderr, succession, topology_truth,
+    admission, data_dir, doors, epoch, identity, keys, level, proof, raft, rebirth, replica, requests, room,
+    succession, topology_truth,
 };

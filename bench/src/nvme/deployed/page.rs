@@ -2,7 +2,7 @@
 //!
 //! Invariant: all text goes through `parts`, because names and findings come from files and from other machines.
 
-use tercet_replica::html;
+use tercet_program::html;
 use time::OffsetDateTime;
 
 use crate::nvme::deployed::bottleneck::Way;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: texts are escaped here, and nowhere else; whatever is called HTML has come from here.
 
-use tercet_replica::html::escaped;
+use tercet_program::html::escaped;
 
 use crate::plot::Plot;
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use tercet_program::loopback::free_address;
 use tercet_proto::topology::{DiskSetting, Topology};
-use tercet_replica::loopback::free_address;
 use tercet_testbed::launcher::default_topology;
+use tercet_testbed::proxy::{Endpoint, LinkShape};
 
 use super::ClusterError;
 use crate::members::Members;
 use crate::scenario::ClusterPlan;
-use tercet_testbed::proxy::{Endpoint, LinkShape};
 
 /// Declared round trip of zones without a delay, in milliseconds. It covers the machine's own scheduling.
 const LEAST_RTT_MS: f64 = 1.0;

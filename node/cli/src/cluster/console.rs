@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tercet_clearing::Notice;
 use tercet_console::{Console, Options, Reports, StartError};
 use tercet_proto::client::ClientOptions;
 use tokio::signal::unix::{SignalKind, signal};
@@ -12,7 +13,6 @@ use crate::common::connect::EndpointArgs;
 use crate::common::drills;
 use crate::common::exit::Failure;
 use crate::common::output::{notice, notify, print};
-use tercet_clearing::Notice;
 
 /// Any free port on loopback.
 pub const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn reports_have_the_colours_of_the_console() {
-        let page = tercet_replica::html::page("", "", "");
+        let page = tercet_program::html::page("", "", "");
         let colours = page.split([';', '}']).filter(|part| part.starts_with("--"));
         assert!(colours.clone().count() > 8);
         for colour in colours {

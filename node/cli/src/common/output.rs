@@ -71,7 +71,7 @@ impl Lines {
 
 /// Writes progress or a line of a report to standard error; a warning needs [`notify`]. A process that runs a node does not wait for it.
 pub fn notice(text: &str) {
-    tercet_replica::stderr::say(text);
+    tercet_program::stderr::say(text);
 }
 
 /// Whether the command line has `--json`.
@@ -92,7 +92,7 @@ pub fn notify(notice: Notice, message: &str) {
     if IS_JSON.load(Ordering::Relaxed) {
         self::notice(&json!({ "warning": { "notice": notice.name(), "message": message } }).to_string());
     } else {
-        tercet_replica::stderr::warn(&format!("tercet: warning: {message}"));
+        tercet_program::stderr::warn(&format!("tercet: warning: {message}"));
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn warn_if_odd(name: &str) {
 /// Writes why the process ends to standard error.
 pub fn report_failure(failure: &Failure) {
     let line = if IS_JSON.load(Ordering::Relaxed) { failure.to_json() } else { format!("tercet: {failure}") };
-    tercet_replica::stderr::say_fatal(&line, failure.exit.code());
+    tercet_program::stderr::say_fatal(&line, failure.exit.code());
 }
 
 /// Like [`print()`], for a process that runs a node: a reader that stops reading blocks only this output.

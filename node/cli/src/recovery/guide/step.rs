@@ -113,7 +113,7 @@ impl Shell {
         let is_valid = |text: &str| {
             Asked::parse(text)
                 .and_then(|asked| asked.expires_us())
-                .is_ok_and(|end| end > tercet_replica::clock::now_us())
+                .is_ok_and(|end| end > tercet_program::clock::now_us())
         };
         let mut names =
             std::iter::once(stem.to_owned()).chain((2_u32..).map(|number| format!("{stem}-{number}")));
