@@ -64,10 +64,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-
 use serde::Serialize;
+use tercet_datadir::level;
 use tercet_ledger::placement::Class;
-use tercet_replica::level;
 use tercet_replica::succession::salvage::{Evidence, Found};
 use tokio::time::{Instant, sleep};
 

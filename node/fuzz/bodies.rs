@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use tercet_datadir::keys::{SledKeys, checkpoint_offline, open_stored};
 use tercet_ledger::ledger::{
     Command, CommandView, Ledger, Pair, ProposalBuilder, ProposalHeader, ProposalView,
 };
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalSettings};
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::{DurabilityClass, PeerAppendRequest, PeerLogEntry};
-use tercet_replica::keys::{SledKeys, checkpoint_offline, open_stored};
 use tercet_replica::raft::codec::{
     decode_membership, decode_vote, encode_membership, encode_vote, entry_from_wire, entry_to_wire,
     from_record, log_id_from_wire, log_id_to_wire, to_record, vote_from_wire, vote_to_wire,

@@ -32,8 +32,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::fs::Mode;
 use tercet_cli::exit::{EXIT_CODES_HELP, Exit, Failure};
 use tercet_cli::{HEALTH_UNKNOWN, output};
+use tercet_datadir::level;
 use tercet_program::log_filter;
-use tercet_replica::level;
 use tercet_replica::raft::QUIET_MODULES;
 
 use self::contexts::{Chosen, Environment};

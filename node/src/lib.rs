@@ -12,11 +12,11 @@
 mod compiler;
 pub mod ctl;
 
+pub use tercet_datadir::{data_dir, epoch, identity, keys, level, proof};
 pub use tercet_ledger::{access, approval, ledger, placement};
 pub use tercet_program::{blocking, clock, html, loopback, stderr};
 pub use tercet_replica::{
-    admission, data_dir, doors, epoch, identity, keys, level, proof, raft, rebirth, replica, requests, room,
-    succession, topology_truth,
+    admission, doors, raft, rebirth, replica, requests, room, succession, topology_truth,
 };
 pub use tercet_server::{
     audit, ballast, controller, descriptors, drill, metrics, node, rpc, server, status, telemetry,

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use tercet_datadir::epoch::Keeper;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_replica::epoch::Keeper;
 use tercet_replica::raft::network::carrier::{CarriedAnswers, Carrier};
 use tercet_replica::replica::repair::answer;
 use tercet_replica::replica::{Replica, compare, copy, probes};

@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tercet_datadir::level::SPOKEN;
 use tercet_ledger::ledger::{Command, Ledger, PreparedCommand, Registered, Totals};
 use tercet_proto::v1;
-use tercet_replica::level::SPOKEN;
 use tercet_replica::raft::group::{Group, Members};
 use tercet_replica::raft::proposer::Proposed;
 use tercet_replica::requests::reader::Reader;

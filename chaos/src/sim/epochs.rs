@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tercet_datadir::epoch::{Epoch, Keeper, State};
 use tercet_proto::v1;
-use tercet_replica::epoch::{Epoch, Keeper, State};
 use tercet_replica::replica::Replica;
 use tercet_replica::succession::fence;
 

@@ -8,8 +8,8 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
+use tercet_datadir::epoch::{Epoch, Standing};
 use tercet_ledger::ledger::Cluster;
-use tercet_replica::epoch::{Epoch, Standing};
 use tercet_replica::raft::runtime::Scope;
 use tercet_replica::replica::Replica;
 use tercet_replica::replica::copy::READY;

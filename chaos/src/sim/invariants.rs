@@ -41,11 +41,11 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tercet_datadir::epoch::State;
+use tercet_datadir::proof::Proof;
 use tercet_ledger::ledger::Ledger;
 use tercet_ledger::placement::{Class, Voter, Watermarks};
 use tercet_proto::v1;
-use tercet_replica::epoch::State;
-use tercet_replica::proof::Proof;
 use tercet_replica::raft::group::Group;
 use tercet_replica::raft::runtime::watch;
 use tercet_storage::archive::TermSpan;

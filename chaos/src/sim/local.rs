@@ -40,7 +40,7 @@ fn refusal_of(Failure { message, refusal, .. }: Failure) -> Refusal {
 pub(super) fn first_topology(common: &Common) -> v1::TopologyInfo {
     let mut topology = common.topology.to_info();
     topology.nodes.retain(|node| common.voters.contains(&node.id));
-    topology.level = tercet_replica::level::SPOKEN.into();
+    topology.level = tercet_datadir::level::SPOKEN.into();
     topology
 }
 

@@ -329,7 +329,7 @@ impl Memory {
 impl Journals for Memory {
     fn topology(&self) -> Reply<'_, v1::TopologyInfo> {
         self.answer(|_| {
-            Ok(v1::TopologyInfo { level: tercet_replica::level::SPOKEN.into(), ..Default::default() })
+            Ok(v1::TopologyInfo { level: tercet_datadir::level::SPOKEN.into(), ..Default::default() })
         })
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tercet_replica::proof::{Proof, ProofSink};
+use tercet_datadir::proof::{Proof, ProofSink};
 
 use crate::sim::invariants::Witness;
 

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tercet_datadir::epoch::{Epoch, Standing};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_replica::epoch::{Epoch, Standing};
 use tercet_replica::replica::Replica;
 use tercet_replica::succession::{takeover, unfenced};
 use tercet_storage::disk::PowerLoss;

@@ -12,6 +12,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tercet_datadir::data_dir::hex;
+use tercet_datadir::identity::format::OLD_COMMIT;
+use tercet_datadir::identity::migrated::Migrated;
+use tercet_datadir::keys::{SledKeys, checkpoint_offline};
 use tercet_ledger::ledger::{
     CheckpointTurn, Command, EntryOutcome, Journal, Ledger, LedgerError, Mark, Outcome, PreparedCommand,
     ProposalBuilder, ProposalHeader, Registered, entries_of,
@@ -19,10 +23,6 @@ use tercet_ledger::ledger::{
 use tercet_ledger::level;
 use tercet_proto::canonical::{EntryView, Hash};
 use tercet_proto::refusal::Refusal;
-use tercet_replica::data_dir::hex;
-use tercet_replica::identity::format::OLD_COMMIT;
-use tercet_replica::identity::migrated::Migrated;
-use tercet_replica::keys::{SledKeys, checkpoint_offline};
 use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::folder::DirFolder;
 use tercet_storage::index::{Index, TableOptions};

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use tercet_datadir::data_dir::hex;
 use tercet_ledger::placement::Electorate;
 use tercet_proto::canonical::sha256;
-use tercet_replica::data_dir::hex;
 use tercet_replica::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership, decode_vote};
 use tercet_storage::{ClosedLog, GroupId, LogError, LogPoint, LogRecord, LostRecord};
 

@@ -17,7 +17,7 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 use tercet_base::durable::{self, Owner};
-use tercet_replica::identity::format::UNFINISHED_MIGRATION;
+use tercet_datadir::identity::format::UNFINISHED_MIGRATION;
 use tercet_storage::files;
 
 use crate::error::{AtPath as _, MigrateError};

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use bytes::Bytes;
+use tercet_datadir::identity::{Drawn, Identity};
 use tercet_proto::canonical::{Hash, Sha256};
-use tercet_replica::identity::{Drawn, Identity};
 use tercet_replica::raft::codec::vote_after_loss;
 use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::{
@@ -37,7 +37,7 @@ impl NewNode {
         let owner = &old.owner;
         let identity = Identity::open(dir, &owner.cluster_name, owner.node_id, &owner.node, drawn).at(dir)?;
         // If this fails, the node's start fails to do it, too, and warns.
-        drop(tercet_replica::data_dir::set_nocow(dir));
+        drop(tercet_datadir::data_dir::set_nocow(dir));
         let disk = open_directory(&dir.join("log"), DiskChoice::Portable).at(dir)?;
         let options =
             LogOptions { segment_bytes: SEGMENT_BYTES, store: Some(drawn.store), ..LogOptions::default() };

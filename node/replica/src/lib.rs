@@ -7,21 +7,12 @@
 //! | `turns` | the queue of large appends |
 //! | [`replica`] | the Raft groups of a node, and the background tasks that maintain them |
 //! | [`raft`] | openraft on top of the segment log, the peer network, the proposer and the placement gate |
-//! | [`keys`] | the ledger's access to the index |
-//! | [`epoch`], [`succession`] | which history of the ledger a node belongs to; takeovers |
-//! | [`rebirth`] | builds a new cluster's data directory from a backup's records |
+//! | [`succession`] | takeovers |
 //! | [`room`] | full and stalled disks |
-//! | [`proof`] | what the remote site can prove after the loss of the city |
-//! | [`identity`], [`data_dir`], [`topology_truth`] | the owner of a data directory; access to its files; the topology in force |
+//! | [`topology_truth`] | the topology in force |
 
 pub mod admission;
-pub mod data_dir;
 pub mod doors;
-pub mod epoch;
-pub mod identity;
-pub mod keys;
-pub mod level;
-pub mod proof;
 pub mod raft;
 pub mod rebirth;
 pub mod replica;
@@ -31,5 +22,6 @@ pub mod succession;
 pub mod topology_truth;
 pub mod turns;
 
+use tercet_datadir::{data_dir, epoch, identity, keys, level, proof};
 use tercet_ledger::{access, ledger, placement};
 use tercet_program::{blocking, clock};

@@ -60,7 +60,7 @@ const OWN_WRITERS: &[(&str, &str)] = &[
     ("storage/src/folder/dir.rs", "the callers of a `Folder` sync it, as the simulation checks"),
     ("storage/src/files.rs", "notes that a crash may lose"),
     ("node/replica/src/replica/copy/reuse.rs", "a second name for a file that a copy then checks"),
-    ("node/replica/src/keys/check.rs", "a scratch copy of the index"),
+    ("node/datadir/src/keys/check.rs", "a scratch copy of the index"),
     ("node/clearing/src/deliver/folder.rs", "it syncs each folder once, after all renames of a batch"),
     ("node/clearing/src/deliver/publish.rs", "the same for the banks' folders"),
 ];

@@ -25,7 +25,7 @@ const ANSWERING: &[&str] = &[
 
 /// The beginnings of paths whose texts with commands only an operator sees: as the error of a start, in the log, or in the status.
 const FOR_OPERATORS: &[&str] = &[
-    "node/replica/src/identity",
+    "node/datadir/src/identity",
     "node/replica/src/raft/group/membership.rs",
     "node/replica/src/replica/build_days.rs",
     "node/replica/src/replica/compare.rs",

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use tercet_datadir::level::SPOKEN;
 use tercet_proto::canonical::EntryView;
-use tercet_replica::level::SPOKEN;
 use tercet_replica::replica::archive::log_bound_segments;
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tercet_replica::level::SPOKEN;
+use tercet_datadir::level::SPOKEN;
 use tercet_replica::raft::group::Group;
 use tercet_storage::disk::PowerLoss;
 use tokio::time::{Instant, sleep, sleep_until};

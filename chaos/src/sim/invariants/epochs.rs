@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tercet_replica::epoch::{EpochId, Record, Standing, State};
+use tercet_datadir::epoch::{EpochId, Record, Standing, State};
 use tokio::time::Instant;
 
 /// How long an acknowledgement from before the fencing may still be on its way.
@@ -78,7 +78,7 @@ impl Epochs {
 
 #[cfg(test)]
 mod tests {
-    use tercet_replica::epoch::Epoch;
+    use tercet_datadir::epoch::Epoch;
 
     use super::*;
 

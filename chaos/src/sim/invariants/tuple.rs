@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tercet_replica::proof::Proof;
+use tercet_datadir::proof::Proof;
 
 use crate::sim::disk::Durable;
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use tercet_replica::epoch::{self, Keeper as _};
+use tercet_datadir::epoch::{self, Keeper as _};
 use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::ClosedLog;
 use tercet_storage::archive::Archive;

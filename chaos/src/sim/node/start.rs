@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tercet_datadir::proof::ProofSink as _;
 use tercet_ledger::ledger::Cluster;
 use tercet_proto::topology::Topology;
-use tercet_replica::proof::ProofSink as _;
 use tercet_replica::raft::codec::decode_vote;
 use tercet_replica::raft::group::{Group, IndexFit};
 use tercet_replica::raft::network::transport::Transport;

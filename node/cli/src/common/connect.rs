@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use clap::Args;
 use tercet_base::duration;
+use tercet_datadir::epoch::Standing;
 use tercet_proto::client::{Client, ClientError, ClientOptions};
 use tercet_proto::tls::Certs;
 use tercet_proto::v1;
 
 use crate::common::exit::Failure;
 use crate::common::retries::{DEFAULT_ENDPOINT, telling_of_retries};
-use tercet_replica::epoch::Standing;
 
 /// Where the cluster is, for every verb that talks to one.
 #[derive(Debug, Clone, Args)]

@@ -7,12 +7,12 @@ use std::process::ExitCode;
 
 use serde_json::json;
 use tercet_clearing::FailureKind;
+use tercet_datadir::identity::IdentityError;
 use tercet_proto::client::ClientError;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::issue::IssueError;
 use tercet_proto::topology::TopologyError;
 use tercet_recovery::error::Error as RecoveryError;
-use tercet_replica::identity::IdentityError;
 
 use super::advice::advised;
 

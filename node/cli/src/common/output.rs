@@ -15,7 +15,7 @@ use tercet_proto::text::spelling::OddCharacter;
 use crate::common::exit::{Exit, Failure};
 pub use tercet_clearing::Notice;
 pub use tercet_clearing::text::{counted, printable, utc};
-pub use tercet_replica::data_dir::hex;
+pub use tercet_datadir::data_dir::hex;
 
 /// Writes data and a newline to standard output. Nobody has to read it: the verb does the rest of its work in any case, as in
 /// `tercet drill run ... | head -5`, and its exit code says how that ended.

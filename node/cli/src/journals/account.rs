@@ -10,6 +10,11 @@ mod show;
 
 use clap::{Args, Subcommand};
 use rand::RngExt;
+use tercet_clearing::Notice;
+use tercet_clearing::records::Tie;
+use tercet_datadir::data_dir::hex;
+use tercet_ledger::conversion::would_get_floor;
+use tercet_ledger::floors::{DefaultFloors, needs_floor};
 use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::limits::{MAX_PARTICIPANT_BYTES, NO_CEILING, NO_FLOOR};
@@ -29,11 +34,6 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::once::{self, append, is_key_used};
 use crate::common::output::{notify, printable, warn_if_odd};
-use tercet_clearing::Notice;
-use tercet_clearing::records::Tie;
-use tercet_ledger::conversion::would_get_floor;
-use tercet_ledger::floors::{DefaultFloors, needs_floor};
-use tercet_replica::data_dir::hex;
 
 /// Full name of [`v1::Account`].
 const ACCOUNT: &str = "tercet.v1.Account";

@@ -9,6 +9,8 @@ use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use tercet_base::input;
 use tercet_clearing::overrides::Doubt;
+use tercet_datadir::data_dir::unhex;
+use tercet_datadir::epoch::{Contact, Record, Start};
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
@@ -21,8 +23,6 @@ use crate::common::output::{counted, hex, print, utc};
 use crate::common::replicas::chain::{Recomputed, name_gaps};
 use crate::common::replicas::{Finding, Reader};
 use crate::recovery::premises::{self, PREMISES};
-use tercet_replica::data_dir::unhex;
-use tercet_replica::epoch::{Contact, Record, Start};
 
 /// `tercet certificate VERB`.
 #[derive(Debug, Subcommand)]
@@ -392,7 +392,7 @@ async fn verify(args: VerifyArgs) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use tercet_replica::epoch::Epoch;
+    use tercet_datadir::epoch::Epoch;
     use tercet_storage::LogPoint;
 
     use super::*;

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use tercet_backup::{BackupError, ClusterId, EpochName, Point, Repository, Settings, Store};
+use tercet_datadir::identity::{self, Resting, key};
 use tercet_ledger::epoch::{Epoch, Standing};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, owner_of};
-use tercet_replica::identity::{self, Resting, key};
 use tercet_replica::replica::copy::READY;
 use tercet_replica::succession::ends;
 use tercet_replica::succession::salvage::OldLog;

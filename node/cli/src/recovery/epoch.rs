@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tercet_datadir::epoch::State;
+use tercet_datadir::identity;
 
 use crate::common::exit::Failure;
 use crate::common::output::{hex, print};
 use crate::recovery::certificate;
-use tercet_replica::epoch::State;
-use tercet_replica::identity;
 
 /// `tercet epoch VERB`.
 #[derive(Debug, Subcommand)]

@@ -10,9 +10,16 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tercet_clearing::Notice;
+use tercet_datadir::epoch::Standing;
+use tercet_datadir::identity::{self, Resting};
 use tercet_ledger::old_ends::End as _;
+use tercet_proto::client::Client;
 use tercet_proto::v1::change_member_request::Change;
 use tercet_proto::v1::old_end::Basis;
+use tercet_recovery::abandoned;
+use tercet_replica::succession::ends::of_old_log;
+use tercet_replica::succession::salvage::OldLog;
+use tercet_storage::cipher::WrappingKeys;
 
 use crate::common::approvals::ApprovalArgs;
 use crate::common::catch_up;
@@ -22,13 +29,6 @@ use crate::common::members::{calls, change_all, changes};
 use crate::common::output::{notice, notify, print};
 use crate::common::views::ask_all;
 use crate::recovery::ends::{is_whole, read_log, read_segments};
-use tercet_proto::client::Client;
-use tercet_recovery::abandoned;
-use tercet_replica::epoch::Standing;
-use tercet_replica::identity::{self, Resting};
-use tercet_replica::succession::ends::of_old_log;
-use tercet_replica::succession::salvage::OldLog;
-use tercet_storage::cipher::WrappingKeys;
 
 /// Arguments of `tercet rejoin`.
 #[derive(Debug, Args)]
@@ -254,7 +254,7 @@ mod tests {
     use tercet_storage::StoreId;
 
     use super::*;
-    use tercet_replica::identity::{Drawn, Identity};
+    use tercet_datadir::identity::{Drawn, Identity};
 
     #[derive(Parser)]
     struct Verb {

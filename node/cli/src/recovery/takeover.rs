@@ -2,6 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use serde_json::json;
+use tercet_datadir::data_dir::unhex;
 use tercet_proto::refusal::Cause;
 use tercet_proto::roles::Standing;
 use tercet_proto::v1;
@@ -13,7 +14,6 @@ use crate::common::exit::Failure;
 use crate::common::output::{Column, hex, print, table, utc};
 use crate::recovery::abandoned::login_name;
 use crate::recovery::premises::{self, PREMISES};
-use tercet_replica::data_dir::unhex;
 
 /// Only a plan that is confirmed can be approved.
 const APPROVAL: [&str; 2] = ["ask", "approved"];

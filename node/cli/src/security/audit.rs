@@ -10,6 +10,8 @@ use clap::{Args, Subcommand};
 use futures::StreamExt;
 use serde_json::{Map, Value, json};
 use tercet_base::input;
+use tercet_datadir::data_dir::unhex;
+use tercet_ledger::audit::{END, JOURNAL};
 use tercet_proto::tls::is_signed_by;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
@@ -18,8 +20,6 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{Lines, counted, hex, notice, print, printable, utc};
 use crate::common::replicas::{conclude, describe, verify_all};
-use tercet_ledger::audit::{END, JOURNAL};
-use tercet_replica::data_dir::unhex;
 
 /// `tercet audit VERB`.
 #[derive(Debug, Subcommand)]

@@ -10,7 +10,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 use tercet_backup::{ClusterId, Repository};
 use tercet_base::durable::{Access, NewFile};
-use tercet_replica::identity;
+use tercet_datadir::identity;
 use tercet_storage::cipher::{KeyId, KeySource, WrappingKeys, new_key_text};
 
 use crate::common::exit::{Exit, Failure};

@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 use tercet_clearing::Notice;
+use tercet_datadir::identity::format::{self, FormatError};
+use tercet_datadir::identity::key::{self, Locked};
+use tercet_replica::raft::codec::decode_vote;
 use tercet_storage::cipher::{Key, KeyError};
 use tercet_storage::disk::{BLOCK_BYTES, Disk, DiskError, open_read_only};
 use tercet_storage::format::{BatchHeader, HEADER_BYTES, Kind};
@@ -20,9 +23,6 @@ use crate::common::exit::Failure;
 use crate::common::key_args::KeyArgs;
 use crate::common::meaning::{meaning, vote_meaning};
 use crate::common::output::{Column, Lines, notify, printable, table};
-use tercet_replica::identity::format::{self, FormatError};
-use tercet_replica::identity::key::{self, Locked};
-use tercet_replica::raft::codec::decode_vote;
 
 /// Arguments of `tercet inspect`.
 #[derive(Debug, Args)]

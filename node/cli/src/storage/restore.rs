@@ -42,8 +42,8 @@ use serde_json::json;
 use tercet_backup::{PointName, Repository, Store};
 use tercet_clearing::Notice;
 use tercet_clearing::overrides::Doubt;
+use tercet_datadir::identity::{Resting, key};
 use tercet_proto::topology::Topology;
-use tercet_replica::identity::{Resting, key};
 use tercet_storage::cipher::WrappingKeys;
 
 use self::inherit::OldUnits;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 use serde::Deserialize;
+use tercet_datadir::identity::format::{self, Format, OLD_COMMIT};
 use tercet_proto::text::shown;
-use tercet_replica::identity::format::{self, Format, OLD_COMMIT};
 
 use crate::error::{AtPath as _, MigrateError};
 

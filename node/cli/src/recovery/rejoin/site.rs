@@ -2,12 +2,12 @@
 //!
 //! Invariant: the request names no node that votes or runs in the present epoch, because it would also permit replacing that node.
 
+use tercet_datadir::epoch::Standing;
 use tercet_ledger::approval::{CALLS_MAX, Call};
 use tercet_ledger::epoch::Epoch;
 use tercet_proto::text::quote;
 use tercet_proto::v1::change_member_request::Change;
 use tercet_proto::views::{newest_epoch, steering};
-use tercet_replica::epoch::Standing;
 
 use crate::common::approvals::ApprovalArgs;
 use crate::common::connect::EndpointArgs;

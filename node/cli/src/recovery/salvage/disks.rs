@@ -7,7 +7,15 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tercet_datadir::identity::format::{self, FormatError};
+use tercet_datadir::identity::{IdentityError, Resting, key};
+use tercet_datadir::keys::{copy_index, open_stored};
 use tercet_ledger::old_ends::source_name;
+use tercet_recovery::abandoned::{Abandoned, UNREADABLE, owner_of};
+use tercet_recovery::salvage::{Directory, Origin, Resumed, Source};
+use tercet_replica::replica::copy::READY;
+use tercet_replica::succession::ends::of_old_log;
+use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::archive::Archive;
 use tercet_storage::cipher::{self, Key, WrappingKeys};
 use tercet_storage::folder::DirFolder;
@@ -17,14 +25,6 @@ use crate::common::exit::Failure;
 use crate::common::output::{counted, hex, notice};
 use crate::recovery::ends::is_whole;
 use crate::recovery::folders::search;
-use tercet_recovery::abandoned::{Abandoned, UNREADABLE, owner_of};
-use tercet_recovery::salvage::{Directory, Origin, Resumed, Source};
-use tercet_replica::identity::format::{self, FormatError};
-use tercet_replica::identity::{IdentityError, Resting, key};
-use tercet_replica::keys::{copy_index, open_stored};
-use tercet_replica::replica::copy::READY;
-use tercet_replica::succession::ends::of_old_log;
-use tercet_replica::succession::salvage::OldLog;
 
 /// So many damaged units of a disk are named.
 const UNITS_NAMED: usize = 8;

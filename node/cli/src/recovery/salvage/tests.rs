@@ -4,28 +4,27 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
+use tercet_datadir::epoch::{Contact, Epoch, Loss, Record, Start, Survivor};
+use tercet_datadir::identity::{Drawn, Identity};
+use tercet_ledger::ledger::{Command, PreparedCommand, ProposalBuilder, ProposalHeader, Registered};
+use tercet_ledger::placement::Budget;
+use tercet_ledger::placement::Voter;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalSettings};
+use tercet_proto::v1;
 use tercet_proto::v1::DurabilityClass;
 use tercet_proto::v1::append_request::OnRefusal;
+use tercet_replica::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, membership_of};
+use tercet_replica::succession::salvage::{Evidence, OldLog, histories};
 use tercet_storage::archive::{Archive, Cluster, Codec, Limits, Progress, unit_name};
 use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::folder::DirFolder;
 use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
-
-use tercet_ledger::placement::Voter;
-use tercet_proto::v1;
-use tercet_replica::succession::salvage::{Evidence, OldLog, histories};
 
 use super::summary::in_words;
 use super::*;
 use crate::common::output::hex;
 use crate::common::sample::sample_entries;
 use crate::common::scratch::Scratch;
-use tercet_ledger::ledger::{Command, PreparedCommand, ProposalBuilder, ProposalHeader, Registered};
-use tercet_ledger::placement::Budget;
-use tercet_replica::epoch::{Contact, Epoch, Loss, Record, Start, Survivor};
-use tercet_replica::identity::{Drawn, Identity};
-use tercet_replica::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, membership_of};
 
 const CLUSTER: [u8; 16] = [7; 16];
 

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use tercet_replica::data_dir::unhex;
-use tercet_replica::identity::format::{self, FormatError};
-use tercet_replica::identity::{IdentityError, Resting, key};
+use tercet_datadir::data_dir::unhex;
+use tercet_datadir::identity::format::{self, FormatError};
+use tercet_datadir::identity::{IdentityError, Resting, key};
 use tercet_storage::archive::{self, Archive, Cluster, Damage};
 use tercet_storage::cipher::{self, Key, WrappingKeys};
 use tercet_storage::folder::{DirFolder, Folder};

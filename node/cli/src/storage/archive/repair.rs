@@ -10,7 +10,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::json;
 use tercet_backup::Settings;
-use tercet_replica::identity::IdentityError;
+use tercet_datadir::identity::IdentityError;
 use tercet_replica::raft::codec::CUTS;
 use tercet_storage::archive::{Archive, ArchiveError, Cluster, Damage, Limits, Progress, UnitId, UnitInfo};
 use tercet_storage::cipher::{Key, WrappingKeys};

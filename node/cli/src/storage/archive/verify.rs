@@ -10,7 +10,7 @@ use indicatif::HumanBytes;
 use serde_json::json;
 use tercet_base::durable::{Access, make_dirs};
 use tercet_clearing::Notice;
-use tercet_replica::keys::{TablesChecked, check_tables};
+use tercet_datadir::keys::{TablesChecked, check_tables};
 use tercet_storage::ClosedLog;
 use tercet_storage::archive::{Archive, ArchiveError};
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tercet_backup::{CheckpointName, Point, Repository};
+use tercet_datadir::keys::SledKeys;
 use tercet_ledger::ledger::Ledger;
-use tercet_replica::keys::SledKeys;
 use tercet_storage::table::TableId;
 
 use crate::common::exit::{Exit, Failure};

@@ -5,8 +5,8 @@
 
 use std::cmp::Reverse;
 
+use tercet_datadir::epoch::Standing;
 use tercet_proto::v1;
-use tercet_replica::epoch::Standing;
 
 /// From this silence on, a node may be cut off.
 const CUT_OFF_MS: u64 = 2_000;

@@ -6,11 +6,11 @@ use std::fmt;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tercet_datadir::proof::{self, Found, Proof};
 use tercet_storage::inspect::InspectReport;
 use tercet_storage::{GroupId, LostRecord};
 
 use crate::common::output::utc;
-use tercet_replica::proof::{self, Found, Proof};
 
 /// A group's proof tuple, and what its log holds.
 pub(super) struct Proven {
@@ -182,8 +182,8 @@ mod tests {
     use tercet_storage::{GroupState, LogPoint, RecoveryReport, StoreId};
 
     use super::*;
-    use tercet_replica::identity::{Drawn, Identity};
-    use tercet_replica::proof::{ProofFiles, ProofSink as _};
+    use tercet_datadir::identity::{Drawn, Identity};
+    use tercet_datadir::proof::{ProofFiles, ProofSink as _};
 
     /// What is found of a log of group 0 that ends with entry `last`.
     fn report(last: u64, lost: Vec<LostRecord>) -> InspectReport {

@@ -14,7 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access, Owner};
-use tercet_replica::data_dir;
+use tercet_datadir::data_dir;
 
 use crate::common::exit::Failure;
 

@@ -7,10 +7,10 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 
+use tercet_datadir::identity::parts::FoundLog;
+use tercet_datadir::identity::{check_node_file, key};
+use tercet_datadir::keys::{open_stored, read_index};
 use tercet_proto::topology::Topology;
-use tercet_replica::identity::parts::FoundLog;
-use tercet_replica::identity::{check_node_file, key};
-use tercet_replica::keys::{open_stored, read_index};
 use tercet_replica::raft::electorate;
 use tercet_replica::topology_truth::Truth;
 use tercet_storage::ClosedLog;

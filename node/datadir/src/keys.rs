@@ -17,10 +17,10 @@ use tercet_storage::index::{Index, IndexError, Tables};
 
 pub use self::check::{TablesChecked, check_tables};
 pub use self::check::{copy_index, read_index};
-pub(crate) use self::filters::bytes_of as filter_bytes_of;
+pub use self::filters::bytes_of as filter_bytes_of;
 pub use self::legacy::{Conversions, ConvertError, open_stored};
 pub use self::tender::TendError;
-pub(crate) use self::tender::{Allowance, Did, Owner, Tender};
+pub use self::tender::{Allowance, Did, Owner, Tender};
 use crate::blocking::wait_for;
 use crate::ledger::{IndexFault, KeyIndex, Ledger};
 
@@ -72,7 +72,7 @@ pub fn lost_tables(index: &Index, group: u32) -> Option<String> {
 }
 
 /// Writes a checkpoint of a ledger that nobody else uses, and leaves its tables as they are.
-pub(crate) fn checkpoint_unmerged(ledger: &mut Ledger, index: &Index) -> Result<(), TendError> {
+pub fn checkpoint_unmerged(ledger: &mut Ledger, index: &Index) -> Result<(), TendError> {
     if let Some(checkpoint) = ledger.whole_checkpoint() {
         checkpoint.write_table()?;
         index.commit(checkpoint.to_writes())?;

@@ -15,7 +15,7 @@ const READS: [u64; FILTER_WORDS + 1] = [1_000, 393, 164, 71, 32, 15, 7, 3, 0];
 pub(super) type Filter = (u64, usize);
 
 /// The memory for so many words of a filter.
-pub(crate) const fn bytes_of(whole: u64, words: usize) -> u64 {
+pub const fn bytes_of(whole: u64, words: usize) -> u64 {
     whole / FILTER_WORDS as u64 * words as u64
 }
 

@@ -88,7 +88,7 @@ impl Identity {
     }
 
     /// The certificates that this node had at a takeover whose lost nodes are not all fenced, unless it still uses them.
-    pub(crate) fn former_certs(&self) -> Vec<Arc<Certs>> {
+    pub fn former_certs(&self) -> Vec<Arc<Certs>> {
         self.certs().map(|present| self.fencing.former_certs(present)).unwrap_or_default()
     }
 

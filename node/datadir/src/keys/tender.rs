@@ -19,7 +19,7 @@ use crate::ledger::{Ledger, NewTable};
 const MERGES_MAX: usize = 3;
 
 /// A ledger with its index, which others may be using.
-pub(crate) trait Owner {
+pub trait Owner {
     fn read(&self) -> impl Deref<Target = Ledger>;
     fn write(&self) -> impl DerefMut<Target = Ledger>;
     fn index(&self) -> &Index;
@@ -63,16 +63,16 @@ pub enum TendError {
 
 /// What a step may take.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Allowance {
+pub struct Allowance {
     /// The space for new tables. With 0, open merges are given up.
-    pub(crate) room: u64,
+    pub room: u64,
     /// The size of the largest filter that may be loaded.
-    pub(crate) filter_bytes: u64,
+    pub filter_bytes: u64,
 }
 
 /// What a step has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Did {
+pub enum Did {
     Nothing,
     /// A part of a merge, or of a filter.
     Tended,
@@ -107,7 +107,7 @@ struct Seen<'o, O> {
 }
 
 /// See the module's description.
-pub(crate) struct Tender {
+pub struct Tender {
     files: Arc<Tables>,
     loading: Option<Loading>,
     /// Each is much shorter than the one before it. Only the last goes on.
@@ -117,12 +117,12 @@ pub(crate) struct Tender {
 }
 
 impl Tender {
-    pub(crate) const fn new(files: Arc<Tables>) -> Self {
+    pub const fn new(files: Arc<Tables>) -> Self {
         Self { files, loading: None, merges: Vec::new(), unmergeable: Vec::new() }
     }
 
     /// Does the most urgent thing for these ledgers. It blocks.
-    pub(crate) fn step<O: Owner>(&mut self, owners: &[&O], allowed: Allowance) -> Result<Did, TendError> {
+    pub fn step<O: Owner>(&mut self, owners: &[&O], allowed: Allowance) -> Result<Did, TendError> {
         let is_whole = |owner: &&O| owner.while_open(|| owner.read().tables().lost().is_none()) == Some(true);
         let seen: Vec<Seen<'_, O>> = owners.iter().copied().filter(is_whole).flat_map(look).collect();
         let owner_of = |group, id| {
