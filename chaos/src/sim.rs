@@ -66,8 +66,8 @@ use std::time::Duration;
 use anyhow::Context;
 use serde::Serialize;
 use tercet_datadir::level;
+use tercet_datadir::salvage::{Evidence, Found};
 use tercet_ledger::placement::Class;
-use tercet_replica::succession::salvage::{Evidence, Found};
 use tokio::time::{Instant, sleep};
 
 use self::archive_plan::ArchivePlan;

@@ -50,7 +50,7 @@ pub(crate) fn record(bytes: &[u8]) {
         LogRecord { index: 7, term: 3, leader: 2, tag: *tag, payload: Bytes::copy_from_slice(payload) };
     if let Ok(entry) = from_record(record.clone()) {
         let again = to_record(entry, 2).expect("it was encoded");
-        let is_blank = *tag == tercet_replica::raft::codec::TAG_BLANK;
+        let is_blank = *tag == tercet_datadir::codec::TAG_BLANK;
         assert!(again == record || (is_blank && again.payload.is_empty()), "{again:?}");
     }
 }

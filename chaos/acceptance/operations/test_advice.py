@@ -38,6 +38,7 @@ PRINTED_BY = {
     "node/src/ctl/contexts.rs": ["status"],
     "proto/src/tls": ["serve", "status"],
     "storage/src/cipher": ["serve", "inspect"],
+    "node/datadir": ["serve"],
     "node/replica": ["serve"],
     "node/server": ["serve"],
     "storage": ["serve"],

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use tercet_datadir::epoch::{Epoch, Standing};
+use tercet_datadir::incoming::READY;
 use tercet_ledger::ledger::Cluster;
 use tercet_replica::raft::runtime::Scope;
 use tercet_replica::replica::Replica;
-use tercet_replica::replica::copy::READY;
 use tercet_storage::LogPoint;
 use tercet_storage::archive::{Head, TermSpan, parse_unit_name, unit_path};
 use tercet_storage::folder::{Folder, Listed, SimFolder, Writer};

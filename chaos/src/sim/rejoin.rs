@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tercet_datadir::salvage::{Found, History, OldLog, SalvageError, histories};
 use tercet_replica::raft::group::MemberChange;
-use tercet_replica::succession::salvage::{Found, History, OldLog, SalvageError, histories};
 use tercet_replica::topology_truth::places;
 use tercet_storage::disk::PowerLoss;
 use tercet_storage::index::Index;

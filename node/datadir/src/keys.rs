@@ -72,7 +72,7 @@ pub fn lost_tables(index: &Index, group: u32) -> Option<String> {
 }
 
 /// Writes a checkpoint of a ledger that nobody else uses, and leaves its tables as they are.
-pub fn checkpoint_unmerged(ledger: &mut Ledger, index: &Index) -> Result<(), TendError> {
+pub(crate) fn checkpoint_unmerged(ledger: &mut Ledger, index: &Index) -> Result<(), TendError> {
     if let Some(checkpoint) = ledger.whole_checkpoint() {
         checkpoint.write_table()?;
         index.commit(checkpoint.to_writes())?;

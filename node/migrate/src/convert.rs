@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_datadir::data_dir::hex;
 use tercet_datadir::identity::format::OLD_COMMIT;
 use tercet_datadir::identity::migrated::Migrated;
@@ -23,7 +24,6 @@ use tercet_ledger::ledger::{
 use tercet_ledger::level;
 use tercet_proto::canonical::{EntryView, Hash};
 use tercet_proto::refusal::Refusal;
-use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::folder::DirFolder;
 use tercet_storage::index::{Index, TableOptions};
 use tercet_storage::{GroupId, LogPoint, LogRecord};

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use tercet_datadir::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership, decode_vote};
 use tercet_datadir::data_dir::hex;
 use tercet_ledger::placement::Electorate;
 use tercet_proto::canonical::sha256;
-use tercet_replica::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership, decode_vote};
 use tercet_storage::{ClosedLog, GroupId, LogError, LogPoint, LogRecord, LostRecord};
 
 use crate::error::{AtPath as _, MigrateError};
@@ -86,11 +86,8 @@ impl GroupLog for View<'_> {
         let record = log.read(self.group, index).ok()??;
         let membership = decode_membership(&record.payload).ok()?;
         Some(Content::Membership(Members {
-            electorate: Electorate {
-                at: (record.term, index),
-                halves: membership.get_joint_config().clone(),
-            },
-            nodes: membership.nodes().map(|(id, ())| *id).collect(),
+            electorate: Electorate { at: (record.term, index), halves: membership.configs },
+            nodes: membership.nodes,
         }))
     }
 
@@ -312,7 +309,7 @@ impl Survey {
     pub(crate) fn highest_term(&self, group: GroupId) -> u64 {
         let of_log = |view: &View<'_>| {
             let vote = view.source.log.as_ref().and_then(|log| decode_vote(&log.state(group).vote?).ok());
-            vote.map(|vote| vote.leader_id.term).max(view.last().map(|last| last.term))
+            vote.map(|vote| vote.term).max(view.last().map(|last| last.term))
         };
         self.views(group).iter().filter_map(of_log).max().unwrap_or(0)
     }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use bytes::Bytes;
+use tercet_datadir::codec::vote_after_loss;
 use tercet_datadir::identity::{Drawn, Identity};
 use tercet_proto::canonical::{Hash, Sha256};
-use tercet_replica::raft::codec::vote_after_loss;
 use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::{
     ClosedLog, Done, GroupId, LogError, LogOptions, LogPoint, LogRecord, SegmentLog, StoreId,

@@ -8,6 +8,8 @@
 use std::sync::LazyLock;
 
 use tercet_base::hex::encode as hex;
+use tercet_datadir::salvage::OldLog;
+use tercet_datadir::tail;
 use tercet_ledger::epoch::{Contact, Epoch, Record, Start};
 use tercet_ledger::ledger::{describe_history, history_id};
 pub use tercet_ledger::old_ends::UNREADABLE;
@@ -18,8 +20,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_proto::v1::old_end::{Basis, Tail};
 use tercet_proto::v1::salvage_report::Statement;
-use tercet_replica::succession::salvage::OldLog;
-use tercet_replica::succession::tail;
 use tercet_storage::LogPoint;
 
 use crate::control::Control;

@@ -1,7 +1,7 @@
 //! Why a step of a recovery has failed. The caller chooses the advice and the exit code.
 
+use tercet_datadir::salvage::SalvageError;
 use tercet_proto::client::ClientError;
-use tercet_replica::succession::salvage::SalvageError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

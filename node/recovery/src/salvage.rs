@@ -16,7 +16,7 @@
 //! | `tombstones` | uses up the keys of entries that must never be booked |
 //! | `repeat` | when a lost step of clearing is repeated, and what a person does otherwise |
 //!
-//! [`tercet_replica::succession::salvage`] finds the entries in their logs.
+//! [`tercet_datadir::salvage`] finds the entries in their logs.
 //!
 //! Invariants: no source is changed; a list appends nothing; an entry that was recorded as refused is listed only if it is booked now.
 

@@ -7,9 +7,9 @@ pub(crate) mod references;
 
 use serde::Serialize;
 use serde_json::Value;
+use tercet_datadir::salvage::Evidence;
 
 use self::now::Now;
-use tercet_replica::succession::salvage::Evidence;
 
 /// What is known of an entry of the lost city.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

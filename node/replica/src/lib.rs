@@ -14,7 +14,6 @@
 pub mod admission;
 pub mod doors;
 pub mod raft;
-pub mod rebirth;
 pub mod replica;
 pub mod requests;
 pub mod room;

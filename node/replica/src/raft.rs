@@ -22,8 +22,6 @@ pub mod state_machine;
 pub mod times;
 pub mod types;
 
-pub use codec::vote_after_loss;
-
 /// These modules of openraft log an error for each call or heartbeat that meets a stopped group, as some do at every clean stop. Calls
 /// also return their error, and other modules log why a group has failed. A filter that names openraft turns them on again.
 pub const QUIET_MODULES: [&str; 2] = ["openraft::raft=off", "openraft::core::heartbeat=off"];

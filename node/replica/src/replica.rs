@@ -62,12 +62,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, join_all};
+use tercet_datadir::rows::checkpointed_voters;
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::{Cause, Refusal};
+use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime, Membership, Topology};
 use tercet_storage::index::Index;
-use tercet_storage::{Done, LogError, SegmentLog};
+use tercet_storage::{LogError, SegmentLog};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -83,7 +84,6 @@ use crate::keys::lost_tables;
 use crate::ledger::{Ledger, Operation};
 use crate::placement::{Budget, Electorate, Policy};
 use crate::proof::ProofSink;
-use crate::raft::electorate;
 use crate::raft::group::{Group, GroupError, Shared};
 use crate::raft::network::transport::Transport;
 use crate::raft::params::GroupParams;
@@ -415,7 +415,7 @@ impl Replica {
     /// last checkpoint.
     #[must_use]
     pub fn electorate(&self, group: u32) -> Electorate {
-        let checkpointed = |_| electorate::checkpointed(&self.params.index, group);
+        let checkpointed = |_| checkpointed_voters(&self.params.index, group);
         self.groups.get(group).map_or_else(checkpointed, |running| running.electorate())
     }
 
@@ -497,31 +497,10 @@ pub async fn settle_groups(log: SegmentLog, groups: u32) -> Result<(), LogError>
     rx.await.unwrap_or(Err(LogError::Closed))
 }
 
-/// Waits until the log reports a change as durable.
-pub(crate) async fn durable(submit: impl FnOnce(Done) -> Result<(), LogError>) -> Result<(), LogError> {
-    let (tx, rx) = oneshot::channel();
-    submit(Box::new(move |result| drop(tx.send(result))))?;
-    rx.await.unwrap_or(Err(LogError::Closed))
-}
-
 /// JOURNAL_NOT_FOUND.
 #[must_use]
 pub fn journal_not_found(journal: &str) -> Refusal {
     Refusal::new(Reason::JournalNotFound, "journal", format!("there is no journal {}", quote(journal)))
-}
-
-/// Converts an error of reading an entry into a refusal. A transient error becomes a reason that lets the caller retry.
-#[must_use]
-pub fn not_read(error: &LogError) -> Refusal {
-    let reason = match error {
-        LogError::Rot { .. } => Reason::Recovering,
-        error if error.is_store_away() => Reason::Recovering,
-        LogError::Failed(_) | LogError::Panicked => Reason::StorageFailed,
-        error if error.is_shortage() => Reason::Overloaded,
-        _ => Reason::Internal,
-    };
-    Refusal::new(reason, "", error.to_string())
-        .because(matches!(error, LogError::Rot { .. }).then_some(Cause::RecordDamaged))
 }
 
 /// Converts the topology's `[durability]` section into placement's policy.

@@ -9,9 +9,7 @@
 //! | `fence` | fences the nodes that were left out, and opens the new epoch in the groups |
 //! | `unfenced` | takes the record to the nodes that were left out, until all are fenced |
 //! | `ends` | brings the ends of fenced nodes' logs into group 0 |
-//! | `tail` | says whether an old log holds something that was answered |
 //! | `logs` | reads a node's logs for a takeover, and writes vote and membership to their end |
-//! | `salvage` | finds the entries that only the lost city's disks hold |
 //!
 //! Invariant: everything here works on a replica and its injected dependencies, so a simulation runs the same code.
 
@@ -20,9 +18,7 @@ pub mod ends;
 pub mod fence;
 pub mod logs;
 mod plan;
-pub mod salvage;
 mod survivors;
-pub mod tail;
 pub mod takeover;
 pub mod unfenced;
 

@@ -11,8 +11,6 @@
 //! group 0 may be; a change that the running process cannot
 //! take over ends it.
 
-mod file;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -22,12 +20,12 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use tercet_datadir::topology_file::{TruthError, at_running_level, ensure_spoken, read, write};
 use tercet_proto::topology::{
     self, Agreed, Difference, Role, Timing, Topology, Verdict, differences, may_revise,
 };
 use tercet_proto::v1;
 
-use self::file::{read, write};
 use crate::data_dir::hex;
 use crate::identity::Identity;
 use crate::ledger::{Cluster, Operations, Preference};
@@ -37,42 +35,6 @@ use crate::raft::network::peers::Peers;
 
 /// How long a node that does not know the cluster's copy waits for another node's answer before it uses its own file.
 const ASK: Duration = Duration::from_millis(400);
-
-/// Why a node cannot run with its topology.
-#[derive(Debug, thiserror::Error)]
-pub enum TruthError {
-    /// The file differs in a field that must be equal everywhere.
-    #[error(
-        "topology: the file differs from what the cluster holds: {differences}; correct the file: the cluster's copy is the \
-         truth, and nothing changes this"
-    )]
-    Differs {
-        /// The fields with their values.
-        differences: String,
-    },
-    /// `TOPOLOGY` cannot be read, written or trusted.
-    #[error("data directory {dir}: TOPOLOGY: {why}")]
-    File {
-        /// The directory.
-        dir: PathBuf,
-        /// What is wrong.
-        why: String,
-    },
-    /// The cluster's level is too high for this version.
-    #[error(
-        "the cluster is at level {level}, and this version speaks level {} at most: start the node with a newer version",
-        level::SPOKEN
-    )]
-    Level {
-        /// The cluster's level.
-        level: u16,
-    },
-    /// The copy became known too late to apply it to the running process.
-    #[error(
-        "topology: the cluster's copy has become known, and differs from what this node was started with: {0}; start it again"
-    )]
-    StartAgain(String),
-}
 
 /// One topology that this process has used. Versions are never freed, so that references into them stay valid; changes are few.
 struct Version {
@@ -156,29 +118,6 @@ impl Truth {
             refused: AtomicBool::new(false),
             outdated: AtomicBool::new(false),
         })
-    }
-
-    /// Checks that a stopped node's `TOPOLOGY` is intact, and belongs to this cluster.
-    ///
-    /// # Errors
-    /// It is missing, or cannot be trusted.
-    pub fn check_stored(dir: &Path, cluster_id: &str) -> Result<(), TruthError> {
-        let missing = || TruthError::File { dir: dir.to_path_buf(), why: "it is missing".into() };
-        ensure_spoken(read(dir, cluster_id)?.ok_or_else(missing)?.level)
-    }
-
-    /// Writes [`level::OLDEST`] into a `TOPOLOGY` that states less, so that older releases refuse the directory. Returns the former level.
-    /// A file that is missing or damaged is left to [`Truth::open`].
-    ///
-    /// # Errors
-    /// It cannot be written.
-    pub fn raise_stored(dir: &Path) -> Result<Option<u16>, TruthError> {
-        match read(dir, "") {
-            Ok(Some(old)) if old.level < level::OLDEST => {
-                write(dir, &at_running_level(old.clone())).map(|()| Some(old.level))
-            }
-            _ => Ok(None),
-        }
     }
 
     /// Reads `TOPOLOGY`. If it is missing or cannot be trusted, asks the other nodes.
@@ -449,11 +388,6 @@ impl Truth {
     }
 }
 
-/// The cluster as a node runs with it, while group 0 may still be at a level of an earlier release.
-fn at_running_level(cluster: Cluster) -> Cluster {
-    Cluster { level: cluster.level.max(level::OLDEST), ..cluster }
-}
-
 fn list(differences: &[Difference]) -> String {
     differences.iter().map(Difference::to_string).collect::<Vec<_>>().join("; ")
 }
@@ -464,14 +398,6 @@ fn ensure_fits(file: &Agreed, cluster: &Agreed) -> Result<(), TruthError> {
         .filter(|difference| difference.rule.verdict == Verdict::Refused)
         .collect();
     if refused.is_empty() { Ok(()) } else { Err(TruthError::Differs { differences: list(&refused) }) }
-}
-
-/// Checks that this version supports everything that a cluster of this level may write.
-///
-/// # Errors
-/// [`TruthError::Level`].
-pub fn ensure_spoken(level: u16) -> Result<(), TruthError> {
-    if level > level::SPOKEN { Err(TruthError::Level { level }) } else { Ok(()) }
 }
 
 /// The cluster's copy in another node's answer.
@@ -507,12 +433,6 @@ async fn ask(identity: &Arc<Identity>, file: &Topology) -> Option<Cluster> {
         None
     };
     tokio::time::timeout(ASK, first).await.ok().flatten()
-}
-
-/// The timing from a directory's `TOPOLOGY`, or else the file's. Errors of the directory are reported when it is opened.
-#[must_use]
-pub fn kept_timing(dir: &Path, file: &Topology) -> Timing {
-    read(dir, "").ok().flatten().map_or_else(|| file.timing(), |cluster| cluster.topology.timing)
 }
 
 /// All nodes with their locations.

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
+use tercet_datadir::rebirth::untouched_end;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Topology;
@@ -41,7 +42,6 @@ use crate::node::Node;
 use crate::placement::Electorate;
 use crate::raft::group::Group;
 use crate::raft::proposer::Proposed;
-use crate::rebirth::untouched_end;
 use crate::succession::fence;
 use admission::{Admission, Said, may_take_part, registered_by};
 

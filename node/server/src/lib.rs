@@ -34,4 +34,4 @@ pub mod telemetry;
 use tercet_datadir::{data_dir, epoch, identity, keys, level, proof};
 use tercet_ledger::{access, approval, ledger, placement};
 use tercet_program::{clock, stderr};
-use tercet_replica::{admission, doors, raft, rebirth, replica, requests, room, succession, topology_truth};
+use tercet_replica::{admission, doors, raft, replica, requests, room, succession, topology_truth};

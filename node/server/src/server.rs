@@ -58,7 +58,8 @@ use crate::room::{DiskRoom, free_bytes};
 use crate::rpc::serve::{client_services, peer_services};
 use crate::succession::{fence, logs};
 use crate::telemetry;
-use crate::topology_truth::{Truth, TruthError, kept_timing};
+use crate::topology_truth::Truth;
+use tercet_datadir::topology_file::{TruthError, kept_timing};
 
 pub use self::error::ServerError;
 pub use self::options::StartOptions;

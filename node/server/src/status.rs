@@ -27,7 +27,6 @@ use crate::placement::Agreement;
 use crate::raft::codec::decode_vote;
 use crate::raft::group::{Group, Members};
 use crate::replica::compare;
-pub use crate::replica::exposure::ranked;
 use crate::replica::groups::Standing;
 use crate::succession::unfenced;
 

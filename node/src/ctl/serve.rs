@@ -7,6 +7,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{ArgPredicate, BoolishValueParser};
+use tercet_cli::exit::{Exit, Failure};
+use tercet_cli::keys::{KeyArgs, VaultArgs};
+use tercet_cli::offload_args::OffloadArgs;
+use tercet_cli::output::{Notice, notice, notify};
+use tercet_datadir::topology_file::TruthError;
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{Topology, port_of};
 use tercet_storage::LogError;
@@ -19,11 +24,6 @@ use crate::keys::ConvertError;
 use crate::level;
 use crate::raft::runtime::{PANICKED, vital};
 use crate::server::{Readiness, Server, ServerConfig, ServerError, StartOptions};
-use crate::topology_truth::TruthError;
-use tercet_cli::exit::{Exit, Failure};
-use tercet_cli::keys::{KeyArgs, VaultArgs};
-use tercet_cli::offload_args::OffloadArgs;
-use tercet_cli::output::{Notice, notice, notify};
 
 /// Arguments of `tercet serve`.
 #[derive(Debug, Args)]

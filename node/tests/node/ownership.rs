@@ -68,18 +68,15 @@ const OWN_WRITERS: &[(&str, &str)] = &[
 /// The modules of the node, from the bottom up: each knows only those before it. A name that two crates have begins with its folder.
 const LAYERS: &[&str] = &[
     "compiler",
-    "html",
     "blocking",
     "clock",
     "level",
     "payment",
     "stderr",
-    "log_filter",
     "descriptors",
     "data_dir",
     "epoch",
     "old_ends",
-    "loopback",
     "metrics",
     "admission",
     "turns",
@@ -104,12 +101,20 @@ const LAYERS: &[&str] = &[
     "keys",
     "proof",
     "identity",
+    "codec",
+    "log",
+    "rows",
+    "incoming",
+    "topology_file",
+    "salvage",
+    "ends",
+    "tail",
+    "rebirth",
     "raft",
     "drill",
     "topology_truth",
     "replica",
     "succession",
-    "rebirth",
     "requests",
     "alarms",
     "node",
@@ -262,7 +267,8 @@ fn modules_of_the_node_know_only_those_below_them() {
     for (path, text) in all_sources() {
         let package = path.split('/').nth(1).unwrap_or("");
         let layer = |name: &str| place(&format!("{package}/{name}")).or_else(|| place(name));
-        let crates = ["node/ledger/src/", "node/replica/src/", "node/server/src/", "node/src/"];
+        let crates =
+            ["node/ledger/src/", "node/datadir/src/", "node/replica/src/", "node/server/src/", "node/src/"];
         let Some(inner) = crates.iter().find_map(|sources| path.strip_prefix(sources)) else { continue };
         let own = inner.split(['/', '.']).next().unwrap_or("");
         if ["lib", "main"].contains(&own) || inner.contains("tests") {

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{Cluster, SET_UP, create_journal, payment, request, topology, wait_for};
 use prost::Message as _;
 use tercet_node::data_dir::unhex;
 use tercet_node::epoch::{Epoch, Record, Standing, State, Survivor};
@@ -19,8 +18,10 @@ use tercet_proto::v1;
 use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::{Done, LogError, LogOptions, LogPoint, LogRecord, SegmentLog};
 
+use crate::support::{Cluster, SET_UP, create_journal, payment, request, topology, wait_for};
+
 const REMOTE: u64 = 5;
-const MEMBERSHIP: u8 = tercet_node::raft::codec::TAG_MEMBERSHIP;
+const MEMBERSHIP: u8 = tercet_datadir::codec::TAG_MEMBERSHIP;
 
 fn without_b2() -> v1::PlanTakeoverRequest {
     v1::PlanTakeoverRequest { without: vec!["b2".into()], ..Default::default() }

@@ -14,6 +14,7 @@ const ANSWERING: &[&str] = &[
     "node/clearing/src/settle/load.rs",
     "node/clearing/src/settle/outline.rs",
     "node/clearing/src/settle/risks.rs",
+    "node/datadir/src",
     "node/ledger/src",
     "node/replica/src",
     "node/server/src",

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use tercet_datadir::epoch::{self, Keeper as _};
-use tercet_replica::succession::salvage::OldLog;
+use tercet_datadir::salvage::OldLog;
 use tercet_storage::ClosedLog;
 use tercet_storage::archive::Archive;
 use tercet_storage::disk::{BLOCK_BYTES, Disk as _, PowerLoss, SimDisk};

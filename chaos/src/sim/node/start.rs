@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tercet_datadir::incoming;
 use tercet_datadir::proof::ProofSink as _;
 use tercet_ledger::ledger::Cluster;
 use tercet_proto::topology::Topology;
@@ -218,7 +219,7 @@ impl SimNode {
 
     fn parts(&self, state: &mut State, life: &Life) -> Result<Parts, String> {
         let (common, disk) = (&self.common, life.disk.clone());
-        if copy::is_ready(&life.folder) {
+        if incoming::is_ready(&life.folder) {
             common
                 .witness
                 .violated(format!("copy: {} starts its groups beside a copy that is ready", self.name));

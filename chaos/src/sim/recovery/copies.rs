@@ -7,10 +7,10 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use tercet_base::hex::encode as hex;
+use tercet_datadir::ends::of_old_log;
 use tercet_recovery::abandoned::{Abandoned, AtHand, owner_of};
 use tercet_recovery::error::Error;
 use tercet_recovery::salvage::{Directory, Origin, Resumed, Source, Sources};
-use tercet_replica::succession::ends::of_old_log;
 use tercet_storage::index::Index;
 
 use crate::sim::epochs::CLUSTER;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use rand::RngExt;
+use tercet_datadir::salvage::commands::Setting;
 use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Pending;
 use tercet_recovery::abandoned::Abandoned;
@@ -11,7 +12,6 @@ use tercet_recovery::error::Error;
 use tercet_recovery::guide::histories::{Next, next};
 use tercet_recovery::salvage::{Event, Order, Output, Salvage, Scope};
 use tercet_replica::requests::abandoned::write_off;
-use tercet_replica::succession::salvage::commands::Setting;
 use tokio::time::sleep;
 
 use super::clients::HOLD_TIMEOUT_SECONDS;

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use tercet_clearing::Notice;
+use tercet_ledger::placement::{Class, ClassOutlook, Outlook, outlook};
+use tercet_ledger::placement::{Ranked, Voter};
 use tercet_proto::topology::{GeoRegime, Loss, LossKind, TEMPLATES, Topology};
 
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::{Column, notify, print, table};
-use tercet_ledger::placement::{Class, ClassOutlook, Outlook, outlook};
-use tercet_replica::replica::exposure::ranked;
 
 /// Verbs of `tercet topology`.
 #[derive(Debug, Subcommand)]
@@ -255,6 +255,15 @@ fn class_json(class: &ClassOutlook) -> Value {
         "rpo": if class.kept { json!(0) } else { json!("unbounded") },
         "round_trip_ms": class.round_trip_ms,
     })
+}
+
+/// The first voters of a topology, with their ranks for leading group 0.
+fn ranked(topology: &Topology) -> Vec<Ranked> {
+    let voters = topology.voters().filter_map(|node| {
+        let zone = topology.zone(&node.zone)?;
+        Some(Voter::new(node.id, node.zone.clone(), zone.site.clone()))
+    });
+    voters.map(|voter| Ranked { preference: topology.leader_rank(0, &voter.zone), voter }).collect()
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use tercet_backup::{Checkpoint, CheckpointName, Lent, Repository};
+use tercet_datadir::rebirth::load_checkpoint;
 use tercet_ledger::ledger::Ledger;
-use tercet_replica::rebirth::load_checkpoint;
 use tercet_storage::index::TableOptions;
 
 use crate::common::exit::{Exit, Failure};

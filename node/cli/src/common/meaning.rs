@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::common::output::{counted, hex};
+use tercet_datadir::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL, decode_vote};
 use tercet_ledger::ledger::{Command, CommandView, Preference, ProposalView, Registered};
-use tercet_replica::raft::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL, decode_vote};
+
+use crate::common::output::{counted, hex};
 
 /// Describes an entry with this tag and payload.
 pub(crate) fn meaning(tag: u8, payload: &[u8]) -> String {
@@ -23,7 +24,7 @@ pub(crate) fn vote_meaning(payload: &[u8]) -> String {
     match decode_vote(payload) {
         Ok(vote) => {
             let won = if vote.committed { ", which has won" } else { "" };
-            format!("term {} for node {}{won}", vote.leader_id.term, vote.leader_id.voted_for)
+            format!("term {} for node {}{won}", vote.term, vote.node)
         }
         Err(error) => format!("a vote that does not decode: {error}"),
     }

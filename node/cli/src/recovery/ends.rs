@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use tercet_backup::{BackupError, ClusterId, EpochName, Point, Repository, Settings, Store};
+use tercet_datadir::ends;
 use tercet_datadir::identity::{self, Resting, key};
+use tercet_datadir::incoming::READY;
+use tercet_datadir::salvage::OldLog;
 use tercet_ledger::epoch::{Epoch, Standing};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, owner_of};
-use tercet_replica::replica::copy::READY;
-use tercet_replica::succession::ends;
-use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::cipher::{self, WrappingKeys};
 use tercet_storage::disk::open_read_only;
 use tercet_storage::folder::DirFolder;

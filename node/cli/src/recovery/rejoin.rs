@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tercet_clearing::Notice;
+use tercet_datadir::ends::of_old_log;
 use tercet_datadir::epoch::Standing;
 use tercet_datadir::identity::{self, Resting};
+use tercet_datadir::salvage::OldLog;
 use tercet_ledger::old_ends::End as _;
 use tercet_proto::client::Client;
 use tercet_proto::v1::change_member_request::Change;
 use tercet_proto::v1::old_end::Basis;
 use tercet_recovery::abandoned;
-use tercet_replica::succession::ends::of_old_log;
-use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::cipher::WrappingKeys;
 
 use crate::common::approvals::ApprovalArgs;

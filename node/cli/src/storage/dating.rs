@@ -5,8 +5,8 @@
 use std::ops::RangeInclusive;
 
 use tercet_backup::{BackupError, Point, Repository, now_us};
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_ledger::ledger::ProposalView;
-use tercet_replica::raft::codec::TAG_PROPOSAL;
 
 /// So many records are searched at a time for a group's last proposal.
 const WINDOW: u64 = 64;

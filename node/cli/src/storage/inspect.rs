@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 use tercet_clearing::Notice;
+use tercet_datadir::codec::decode_vote;
 use tercet_datadir::identity::format::{self, FormatError};
 use tercet_datadir::identity::key::{self, Locked};
-use tercet_replica::raft::codec::decode_vote;
 use tercet_storage::cipher::{Key, KeyError};
 use tercet_storage::disk::{BLOCK_BYTES, Disk, DiskError, open_read_only};
 use tercet_storage::format::{BatchHeader, HEADER_BYTES, Kind};
@@ -256,10 +256,9 @@ fn record_payload(log: &Log<'_>, batch: &BatchInfo, record: &RecordInfo) -> Resu
 fn vote_value(log: &Log<'_>, batch: &BatchInfo, record: &RecordInfo) -> Value {
     let is_vote = record.is_intact && record.row.kind == Kind::Vote;
     let payload = is_vote.then(|| record_payload(log, batch, record).ok()).flatten();
-    payload.and_then(|payload| decode_vote(&payload).ok()).map_or(
-        Value::Null,
-        |vote| json!({ "term": vote.leader_id.term, "node": vote.leader_id.voted_for, "won": vote.committed }),
-    )
+    payload
+        .and_then(|payload| decode_vote(&payload).ok())
+        .map_or(Value::Null, |vote| json!({ "term": vote.term, "node": vote.node, "won": vote.committed }))
 }
 
 fn write_json(report: &InspectReport, lines: &mut Lines) -> Result<(), Failure> {

@@ -6,8 +6,8 @@
 //! superseded by that one.
 
 use tercet_backup::{BackupError, ClusterId, Log, Point, Repository, Store, now_us};
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_ledger::ledger::{Command, CommandView, ProposalView};
-use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::LogRecord;
 use tercet_storage::cipher::WrappingKeys;
 

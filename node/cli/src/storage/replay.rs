@@ -7,9 +7,9 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, mpsc};
 
 use tercet_backup::{GroupPoint, Point, Repository};
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_datadir::keys::{SledKeys, checkpoint_offline};
 use tercet_ledger::ledger::{CheckpointTurn, Ledger, Outcome};
-use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::LogRecord;
 use tercet_storage::index::Index;
 

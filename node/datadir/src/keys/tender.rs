@@ -20,8 +20,11 @@ const MERGES_MAX: usize = 3;
 
 /// A ledger with its index, which others may be using.
 pub trait Owner {
+    /// Locks the ledger for reading.
     fn read(&self) -> impl Deref<Target = Ledger>;
+    /// Locks it for writing.
     fn write(&self) -> impl DerefMut<Target = Ledger>;
+    /// Its index.
     fn index(&self) -> &Index;
 
     /// Does work on the ledger's files. None: the ledger is out of service.
@@ -73,6 +76,7 @@ pub struct Allowance {
 /// What a step has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Did {
+    /// There was nothing to do.
     Nothing,
     /// A part of a merge, or of a filter.
     Tended,
@@ -117,6 +121,7 @@ pub struct Tender {
 }
 
 impl Tender {
+    /// Tends the tables in these files.
     pub const fn new(files: Arc<Tables>) -> Self {
         Self { files, loading: None, merges: Vec::new(), unmergeable: Vec::new() }
     }

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use tercet_clearing::conversion::{LEVEL, question_of};
 use tercet_clearing::overrides::{Doubt, Overrides};
+use tercet_datadir::salvage::{Evidence, History};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::{Reason, Retry};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::salvage_report::Pending;
-use tercet_replica::succession::salvage::{Evidence, History};
 
 use super::decide::{Action, Decisions, ask};
 use super::outcome::{Judge, all_rules, is_rejection, name_of, sets_timeout};

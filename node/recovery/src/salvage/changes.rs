@@ -8,13 +8,13 @@
 use std::collections::BTreeMap;
 
 use tercet_base::hex::encode as hex;
+use tercet_datadir::salvage::commands::{Remedy, Setting, remedy};
+use tercet_datadir::salvage::{History, Note};
 use tercet_ledger::access::Table;
 use tercet_proto::canonical::sha256;
 use tercet_proto::topology::{Agreed, differences};
 use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Pending;
-use tercet_replica::succession::salvage::commands::{Remedy, Setting, remedy};
-use tercet_replica::succession::salvage::{History, Note};
 
 use crate::abandoned::recovery;
 use crate::control::Control;

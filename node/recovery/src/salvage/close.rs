@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use tercet_datadir::salvage::Evidence;
 use tercet_ledger::old_ends::{End as _, is_salvaged};
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_proto::v1::old_end::State as EndState;
 use tercet_proto::v1::salvage_report::Left;
-use tercet_replica::succession::salvage::Evidence;
 
 use super::book::{Missing, book, missing};
 use super::changes::{CLUSTER, Change, lost_changes};

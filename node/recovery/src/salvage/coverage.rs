@@ -11,13 +11,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_base::hex::encode as hex;
+use tercet_datadir::salvage::{Held, History};
 use tercet_ledger::epoch::{Epoch, Record};
 use tercet_ledger::old_ends::{End as _, merge};
 use tercet_proto::v1::abandoned_history::State as HistoryState;
 use tercet_proto::v1::old_end::{Basis, State};
 use tercet_proto::v1::salvage_report::{Evidence, Statement};
 use tercet_proto::v1::{self, OldEnd};
-use tercet_replica::succession::salvage::{Held, History};
 
 use super::order::Order;
 use super::sources::{Branch, Directory, Replayed, lost_records, records, takeovers};

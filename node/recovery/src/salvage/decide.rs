@@ -7,10 +7,10 @@
 use std::collections::HashSet;
 
 use tercet_clearing::conversion::question_of;
+use tercet_datadir::salvage::Evidence;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Left;
-use tercet_replica::succession::salvage::Evidence;
 
 use super::outcome::{Old, Verdict, is_rejection, is_timeout, name_of, transaction_of};
 use super::repeat::{by_hand, entry_for, is_repeated, is_step, settlement_of};

@@ -6,15 +6,15 @@
 //! Invariant: once a directory is known to have gone back or on, no log of its epoch is dismissed as a replaced leader's, and logs
 //! that cannot be compared are kept apart.
 
+use tercet_datadir::codec::TAG_PROPOSAL;
+use tercet_datadir::ends::record_at;
+use tercet_datadir::log::committed_index;
+use tercet_datadir::salvage::OldLog;
 use tercet_ledger::epoch::Epoch;
 use tercet_ledger::ledger::ProposalView;
 use tercet_ledger::old_ends::{End as _, may_be_same_record};
 use tercet_proto::v1::OldEnd;
 use tercet_proto::v1::old_end::Basis;
-use tercet_replica::raft::codec::TAG_PROPOSAL;
-use tercet_replica::succession::ends::record_at;
-use tercet_replica::succession::logs::committed_index;
-use tercet_replica::succession::salvage::OldLog;
 
 /// Whether `later` has another record than `earlier` at an index, or ends before it. None: one of the records cannot be read.
 fn differs_at(earlier: &OldLog, later: &OldLog, group: u32, index: u64) -> Option<bool> {

@@ -2,7 +2,7 @@
 //!
 //! Invariants: nothing is appended; a line is `new` only if nothing but a rule of its journal can keep it from being booked.
 
-use tercet_replica::succession::salvage::Evidence;
+use tercet_datadir::salvage::Evidence;
 
 use super::decide::{AFTER_TARGET, Decisions};
 use super::outcome::Verdict;

@@ -17,13 +17,13 @@ use bytes::Bytes;
 use tercet_base::hex::encode as hex;
 use tercet_clearing::import::Tombstone;
 use tercet_clearing::participants::Banks;
+use tercet_datadir::salvage::Evidence;
 use tercet_ledger::identity::{Label, Origin};
 use tercet_ledger::records::IMPORTED;
 use tercet_proto::canonical::{EntryHasher, sha256};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
-use tercet_replica::succession::salvage::Evidence;
 
 pub(super) use self::conversion::all_rules;
 pub(super) use self::rejections::{as_refusal, is_rejection, may_get_tombstone};

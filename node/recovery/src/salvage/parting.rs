@@ -5,9 +5,9 @@
 //! Invariant: records are skipped as shared only if the last proposal among them is the cluster's. Where that cannot be compared, the
 //! chain hash of each journal must be the cluster's, or lie in a hole.
 
+use tercet_datadir::salvage::History;
 use tercet_proto::v1::GetRecoveryRequest;
 use tercet_proto::v1::get_recovery_request::Place;
-use tercet_replica::succession::salvage::History;
 
 use super::present::Present;
 use crate::control::Control;

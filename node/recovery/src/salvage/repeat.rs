@@ -11,6 +11,7 @@ use tercet_base::hex::encode as hex;
 use tercet_clearing::Journals;
 use tercet_clearing::settle::prepared_again;
 use tercet_clearing::text::printable;
+use tercet_datadir::salvage::History;
 use tercet_ledger::records::{is_reserved_key, step_subject};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
@@ -18,7 +19,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::salvage_report::Pending;
 use tercet_proto::v1::settlement::Stage;
-use tercet_replica::succession::salvage::History;
 
 use super::outcome::Old;
 use crate::error::Error;

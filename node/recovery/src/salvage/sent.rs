@@ -7,9 +7,9 @@
 
 use std::collections::HashMap;
 
+use tercet_datadir::salvage::Evidence;
 use tercet_ledger::records::is_delivery_key;
 use tercet_proto::v1::entry::Kind;
-use tercet_replica::succession::salvage::Evidence;
 
 use super::outcome::{Old, Verdict, is_rejection};
 use super::repeat::is_step;

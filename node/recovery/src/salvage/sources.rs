@@ -8,13 +8,13 @@ use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use tercet_datadir::ends::record_at;
+use tercet_datadir::salvage::{History, OldLog, histories_from_checkpoints};
 use tercet_ledger::epoch::{Epoch, Record, State};
 use tercet_ledger::ledger::Ledger;
 use tercet_ledger::old_ends::{End as _, shows_record};
 use tercet_ledger::placement::Voter;
 use tercet_proto::v1;
-use tercet_replica::succession::ends::record_at;
-use tercet_replica::succession::salvage::{History, OldLog, histories_from_checkpoints};
 use tercet_storage::index::Index;
 
 use super::forks::{has_resumed, have_forked};
@@ -240,9 +240,9 @@ pub(super) fn left_out(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<v1
 mod tests {
     use std::sync::mpsc;
 
+    use tercet_datadir::codec::TAG_PROPOSAL;
+    use tercet_datadir::ends::of_old_log;
     use tercet_proto::v1::old_end::Basis;
-    use tercet_replica::raft::codec::TAG_PROPOSAL;
-    use tercet_replica::succession::ends::of_old_log;
     use tercet_storage::cipher::Key;
     use tercet_storage::disk::SimDisk;
     use tercet_storage::{ClosedLog, LogOptions, LogRecord, SegmentLog};

@@ -3,11 +3,11 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_base::hex::encode as hex;
 use tercet_clearing::text::utc;
+use tercet_datadir::salvage::{Evidence, Found, History, SalvageError};
 use tercet_ledger::records::{is_delivery_key, is_salvaged_hold_key};
 use tercet_proto::json::{ENTRY, to_json};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
-use tercet_replica::succession::salvage::{Evidence, Found, History, SalvageError};
 
 use super::outcome::{Judge, Old, Verdict};
 use super::present::{LOOKUPS, Present, ensure_shown};

@@ -1,72 +1,22 @@
-//! Encodings between openraft's types, the segment log's records and the peer messages.
+//! Converts between openraft's types and their stored forms ([`tercet_datadir::codec`]) and peer messages.
 //!
-//! Invariants: nothing here depends on a library's serde output; every stored form starts with a version byte; decoding never
-//! panics, whatever the bytes.
-//!
-//! ```text
-//! vote        version=1 u8 | term u64 | node u64 | committed u8                              18 bytes, little-endian
-//! membership  version=1 u8 | configs u8 | per config: voters u16, ids u64.. | nodes u16, ids u64..     ids ascending
-//! ```
+//! Invariants: nothing here depends on a library's serde output; decoding never panics, whatever the bytes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use openraft::vote::RaftLeaderId;
+use tercet_datadir::codec::{self as stored, CodecError, TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL};
 use tercet_proto::v1;
-use tercet_storage::archive::Cuts;
 use tercet_storage::{LogPoint, LogRecord};
 
 use super::types::{Entry, EntryPayload, LeaderId, LogId, Membership, Proposal, Vote, log_id, term_of};
 
-/// The payload is empty: a new leader's first entry.
-pub const TAG_BLANK: u8 = 0;
-/// The payload is a proposal (WIRE.md).
-pub const TAG_PROPOSAL: u8 = 1;
-/// The payload is a membership.
-pub const TAG_MEMBERSHIP: u8 = 2;
-
-const VERSION: u8 = 1;
-
-/// The size of a proposal without commands.
-const CUT_BYTES: usize = 37;
-/// How the archive recognises cuts.
-pub const CUTS: Cuts = Cuts { most_bytes: CUT_BYTES, is_cut };
-
-/// Whether a record is a cut: a proposal without commands, which ends a unit of the archive.
-#[must_use]
-pub fn is_cut(record: &LogRecord) -> bool {
-    record.tag == TAG_PROPOSAL && record.payload.len() == CUT_BYTES
-}
-
-/// Bytes that this codec did not write.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("{what}: {why}")]
-pub struct CodecError {
-    what: &'static str,
-    why: String,
-}
-
-impl CodecError {
-    fn new(what: &'static str, why: impl Into<String>) -> Self {
-        Self { what, why: why.into() }
-    }
-}
-
-impl From<CodecError> for std::io::Error {
-    fn from(error: CodecError) -> Self {
-        std::io::Error::new(std::io::ErrorKind::InvalidData, error)
-    }
-}
-
 /// A vote as the log keeps it.
 #[must_use]
 pub fn encode_vote(vote: &Vote) -> Bytes {
-    let mut out = Vec::with_capacity(18);
-    out.push(VERSION);
-    out.extend_from_slice(&vote.leader_id.term.to_le_bytes());
-    out.extend_from_slice(&vote.leader_id.voted_for.to_le_bytes());
-    out.push(u8::from(vote.committed));
-    Bytes::from(out)
+    let LeaderId { term, voted_for: node } = vote.leader_id;
+    stored::encode_vote(&stored::Vote { term, node, committed: vote.committed })
 }
 
 /// Reads a vote.
@@ -74,38 +24,22 @@ pub fn encode_vote(vote: &Vote) -> Bytes {
 /// # Errors
 /// Another length, version or flag.
 pub fn decode_vote(bytes: &[u8]) -> Result<Vote, CodecError> {
-    let mut cursor = Cursor::new("vote", bytes);
-    cursor.version()?;
-    let (term, node) = (cursor.u64()?, cursor.u64()?);
-    let committed = match cursor.u8()? {
-        0 => false,
-        1 => true,
-        other => return Err(CodecError::new("vote", format!("committed flag is {other}"))),
-    };
-    cursor.end()?;
+    let stored::Vote { term, node, committed } = stored::decode_vote(bytes)?;
     Ok(Vote { leader_id: LeaderId::new(term, node), committed })
 }
 
-/// The stored vote for a node that no longer knows how it voted in the terms up to `highest`. If that term has an established
-/// leader, the vote is for that leader: no other candidate can win the term any more. Otherwise the node votes for itself in the
-/// next term.
-#[must_use]
-pub fn vote_after_loss(highest: u64, leader: Option<u64>, own: u64) -> Bytes {
-    encode_vote(&match leader {
-        Some(leader) => Vote::new_committed(highest, leader),
-        None => Vote::new(highest.saturating_add(1), own),
-    })
+pub(super) fn to_stored(membership: &Membership) -> stored::Membership {
+    let nodes = membership.nodes().map(|(id, ())| *id).collect();
+    stored::Membership { configs: membership.get_joint_config().clone(), nodes }
 }
 
-/// The stored form of a membership with exactly these voters. Of `members`, which contain them, the others are learners.
-#[must_use]
-pub fn membership_of(voters: &[u64], members: &[u64]) -> Bytes {
-    let mut out = vec![VERSION, 1];
-    for ids in [voters, members] {
-        out.extend_from_slice(&u16::try_from(ids.len()).unwrap_or(u16::MAX).to_le_bytes());
-        ids.iter().for_each(|id| out.extend_from_slice(&id.to_le_bytes()));
+pub(super) fn from_stored(membership: stored::Membership) -> Result<Membership, CodecError> {
+    let nodes: BTreeMap<u64, ()> = membership.nodes.into_iter().map(|id| (id, ())).collect();
+    if membership.configs.is_empty() && nodes.is_empty() {
+        return Ok(Membership::default());
     }
-    Bytes::from(out)
+    Membership::new(membership.configs, nodes)
+        .map_err(|error| CodecError::new("membership", error.to_string()))
 }
 
 /// Encodes a membership for the log.
@@ -113,37 +47,15 @@ pub fn membership_of(voters: &[u64], members: &[u64]) -> Bytes {
 /// # Errors
 /// More configs or nodes than the format counts.
 pub fn encode_membership(membership: &Membership) -> Result<Bytes, CodecError> {
-    let too_many = |_| CodecError::new("membership", "too many members");
-    let mut out = vec![VERSION];
-    let configs = membership.get_joint_config();
-    out.push(u8::try_from(configs.len()).map_err(too_many)?);
-    for config in configs {
-        out.extend_from_slice(&u16::try_from(config.len()).map_err(too_many)?.to_le_bytes());
-        config.iter().for_each(|id| out.extend_from_slice(&id.to_le_bytes()));
-    }
-    let nodes: Vec<u64> = membership.nodes().map(|(id, ())| *id).collect();
-    out.extend_from_slice(&u16::try_from(nodes.len()).map_err(too_many)?.to_le_bytes());
-    nodes.iter().for_each(|id| out.extend_from_slice(&id.to_le_bytes()));
-    Ok(Bytes::from(out))
+    stored::encode_membership(&to_stored(membership))
 }
 
 /// Reads a membership.
 ///
 /// # Errors
-/// Malformed bytes, or a membership that openraft refuses (a voter that is not among the nodes).
+/// Malformed bytes, or a voter that is not among the nodes.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> {
-    let mut cursor = Cursor::new("membership", bytes);
-    cursor.version()?;
-    let mut configs = Vec::new();
-    for _ in 0..cursor.u8()? {
-        configs.push(cursor.ids()?);
-    }
-    let nodes: BTreeMap<u64, ()> = cursor.ids()?.into_iter().map(|id| (id, ())).collect();
-    cursor.end()?;
-    if configs.is_empty() && nodes.is_empty() {
-        return Ok(Membership::default());
-    }
-    Membership::new(configs, nodes).map_err(|error| CodecError::new("membership", error.to_string()))
+    from_stored(stored::decode_membership(bytes)?)
 }
 
 /// Encodes an entry for the log. `leader` is the node that led the entry's term, 0 if unknown.
@@ -251,63 +163,10 @@ pub fn entry_from_wire(entry: v1::PeerLogEntry) -> Result<Entry, CodecError> {
     Ok(Entry { log_id: log_id(entry.term, entry.index), payload: join_payload(tag, entry.payload)? })
 }
 
-/// Reads little-endian fields and never past the end.
-struct Cursor<'a> {
-    what: &'static str,
-    rest: &'a [u8],
-}
-
-impl<'a> Cursor<'a> {
-    fn new(what: &'static str, rest: &'a [u8]) -> Self {
-        Self { what, rest }
-    }
-
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
-        let (head, tail) =
-            self.rest.split_first_chunk::<N>().ok_or_else(|| CodecError::new(self.what, "too short"))?;
-        self.rest = tail;
-        Ok(*head)
-    }
-
-    fn version(&mut self) -> Result<(), CodecError> {
-        match self.u8()? {
-            VERSION => Ok(()),
-            other => Err(CodecError::new(self.what, format!("version {other} is not known"))),
-        }
-    }
-
-    fn u8(&mut self) -> Result<u8, CodecError> {
-        Ok(self.take::<1>()?[0])
-    }
-
-    fn u16(&mut self) -> Result<u16, CodecError> {
-        Ok(u16::from_le_bytes(self.take()?))
-    }
-
-    fn u64(&mut self) -> Result<u64, CodecError> {
-        Ok(u64::from_le_bytes(self.take()?))
-    }
-
-    /// Reads a count and that many ids. They must ascend, so that a set has exactly one encoding.
-    fn ids(&mut self) -> Result<BTreeSet<u64>, CodecError> {
-        let mut ids = BTreeSet::new();
-        for _ in 0..self.u16()? {
-            let id = self.u64()?;
-            if ids.last().is_some_and(|last| *last >= id) {
-                return Err(CodecError::new(self.what, format!("id {id} is out of order")));
-            }
-            ids.insert(id);
-        }
-        Ok(ids)
-    }
-
-    fn end(&self) -> Result<(), CodecError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(CodecError::new(self.what, "bytes left over")) }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]

@@ -1,14 +1,9 @@
-//! Converts electorates (the voter sets whose majorities count) from openraft's memberships, from the index and from peer messages.
+//! Converts electorates (the voter sets whose majorities count) from openraft's memberships and from peer messages.
 //!
 //! Invariant: an unreadable membership counts as unknown, never as empty: any set of nodes would be a majority of an empty one.
 
 use tercet_proto::v1;
-use tercet_storage::LogRecord;
-use tercet_storage::index::Index;
 
-use super::codec::{CodecError, decode_membership, from_point};
-use super::snapshot::{decode_stored_membership, encode_stored_membership};
-use super::state_machine::membership_key;
 use super::types::{StoredMembership, term_of};
 use crate::placement::Electorate;
 
@@ -19,23 +14,6 @@ pub fn of_membership(stored: &StoredMembership) -> Electorate {
         at: stored.log_id().as_ref().map_or((0, 0), |id| (term_of(id), id.index)),
         halves: stored.membership().get_joint_config().clone(),
     }
-}
-
-/// The voters in a group's last checkpoint, whether the group runs or not. Empty before the first checkpoint.
-#[must_use]
-pub fn checkpointed(index: &Index, group: u32) -> Electorate {
-    let stored = index.get(&membership_key(group)).ok().flatten();
-    let stored = stored.and_then(|bytes| decode_stored_membership(&bytes).ok());
-    stored.as_ref().map(of_membership).unwrap_or_default()
-}
-
-/// The write that makes a record of the log the membership of a group's checkpoint.
-pub(crate) fn checkpoint_row(
-    group: u32,
-    record: &LogRecord,
-) -> Result<(Vec<u8>, Option<Vec<u8>>), CodecError> {
-    let stored = StoredMembership::new(Some(from_point(record.point())), decode_membership(&record.payload)?);
-    Ok((membership_key(group), Some(encode_stored_membership(&stored)?)))
 }
 
 /// Encodes an electorate for a peer message. None if the membership is unknown.

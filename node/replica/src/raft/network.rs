@@ -56,9 +56,7 @@ use self::lane::Traffic;
 use self::link::{AppendLink, LinkError};
 use self::transport::Transport;
 use super::burden::{Burden, withholds_heartbeats};
-use super::codec::{
-    CodecError, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
-};
+use super::codec::{entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
 use super::copy_advice::copy_below;
 use super::deferred::is_deferred;
 use super::gate::Gate;
@@ -66,6 +64,7 @@ use super::log_store::LogStore;
 use super::runtime::watch;
 use super::snapshot::{Snapshot, SnapshotData};
 use super::types::{LogId, TypeConfig, Vote};
+use tercet_datadir::codec::CodecError;
 
 /// Time limit of a call that the peer answers only after it has flushed its log: a vote, or a transfer of leadership. It is longer than
 /// the flushes of a vote take on a disk that is not stalled. Nothing waits for this limit, because the next election starts regardless.

@@ -5,15 +5,15 @@
 //! Invariants: the encoding is Tercet's own; decoding never panics.
 //!
 //! ```text
-//! stored membership   has_id u8, term u64, index u64 | membership (codec.rs)
-//! data                per pair: key length u32 | key | value length u32 | value
+//! data   per pair: key length u32 | key | value length u32 | value
 //! ```
 
 use bytes::Bytes;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
+use tercet_datadir::codec::{self, CodecError};
 
-use super::codec::{CodecError, decode_membership, encode_membership};
-use super::types::{LogId, StoredMembership, TypeConfig, log_id, term_of};
+use super::codec::{from_point, from_stored, to_point, to_stored};
+use super::types::{StoredMembership, TypeConfig};
 
 /// A key and its value in the index.
 pub type Pair = (Vec<u8>, Vec<u8>);
@@ -23,8 +23,6 @@ pub type SnapshotData = Bytes;
 pub type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 /// A snapshot.
 pub type Snapshot = SnapshotOf<TypeConfig, SnapshotData>;
-
-const ID_BYTES: usize = 17;
 
 /// Bytes that are not a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -37,33 +35,16 @@ pub enum SnapshotError {
     Malformed(&'static str),
 }
 
-fn put_id(out: &mut Vec<u8>, id: Option<&LogId>) {
-    out.push(u8::from(id.is_some()));
-    out.extend_from_slice(&id.map_or(0, term_of).to_le_bytes());
-    out.extend_from_slice(&id.map_or(0, |id| id.index).to_le_bytes());
-}
-
-/// An absent id is stored as zeros. Each id has one encoding, because no id is all zeros.
-fn get_id(bytes: &[u8; ID_BYTES]) -> Result<Option<LogId>, SnapshotError> {
-    let (mut term, mut index) = ([0; 8], [0; 8]);
-    term.copy_from_slice(&bytes[1..9]);
-    index.copy_from_slice(&bytes[9..17]);
-    match bytes[0] {
-        0 if bytes.iter().all(|byte| *byte == 0) => Ok(None),
-        1 => Ok(Some(log_id(u64::from_le_bytes(term), u64::from_le_bytes(index)))),
-        _ => Err(SnapshotError::Malformed("a log id is neither there nor absent")),
-    }
-}
-
 /// Encodes a membership and its log position for checkpoints and snapshots.
 ///
 /// # Errors
 /// A membership too large for the format.
 pub fn encode_stored_membership(stored: &StoredMembership) -> Result<Vec<u8>, CodecError> {
-    let mut out = Vec::new();
-    put_id(&mut out, stored.log_id().as_ref());
-    out.extend_from_slice(&encode_membership(stored.membership())?);
-    Ok(out)
+    let at = stored.log_id().as_ref().map(to_point);
+    codec::encode_stored_membership(&codec::StoredMembership {
+        at,
+        membership: to_stored(stored.membership()),
+    })
 }
 
 /// Reads a stored membership.
@@ -71,9 +52,8 @@ pub fn encode_stored_membership(stored: &StoredMembership) -> Result<Vec<u8>, Co
 /// # Errors
 /// Malformed bytes.
 pub fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership, SnapshotError> {
-    let (id, membership) =
-        bytes.split_first_chunk::<ID_BYTES>().ok_or(SnapshotError::Malformed("membership is cut"))?;
-    Ok(StoredMembership::new(get_id(id)?, decode_membership(membership)?))
+    let codec::StoredMembership { at, membership } = codec::decode_stored_membership(bytes)?;
+    Ok(StoredMembership::new(at.map(from_point), from_stored(membership)?))
 }
 
 /// Encodes pairs as a snapshot's content.

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
+use tercet_datadir::rows::membership_key;
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -28,7 +29,7 @@ use tokio::time::Instant;
 
 pub use self::flushes::watch_flushes;
 use self::rebuild::Rebuild;
-pub use self::rows::{ExportError, Exported, replace_rows, table_name};
+pub use self::rows::{ExportError, Exported};
 use self::service::{IsCalledOff, Replay, Service};
 use super::apply_time;
 use super::deferred::is_deferred;
@@ -91,11 +92,6 @@ struct Failing {
 }
 
 type OnApplied = Box<dyn Fn(&Ledger) + Send + Sync>;
-
-/// The index key of a group's membership as of its checkpoint.
-pub(super) fn membership_key(group: u32) -> Vec<u8> {
-    [b"raft-membership/".as_slice(), &group.to_be_bytes()].concat()
-}
 
 fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)

@@ -28,9 +28,9 @@ use self::job::{Failure, Pace};
 pub use self::policy::log_bound_segments;
 use self::policy::{Space, is_cut_due};
 use super::Replica;
-use crate::raft::codec::{CUTS, is_cut};
 use crate::raft::group::Group;
 use crate::raft::runtime::{self, run_blocking};
+use tercet_datadir::codec::{CUTS, is_cut};
 
 /// How often the log is looked at while it grows, and how often at least.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

@@ -7,12 +7,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tercet_datadir::log::not_read;
 use tercet_proto::canonical::Hash;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 
-use super::not_read;
 use crate::ledger::{IndexedEntries, LedgerError, Mark, Unhashed, entries_of};
 use crate::raft::group::Group;
 

@@ -12,16 +12,6 @@ use crate::placement::{Class, Exposure, Ranked, Voter, electable, exposure, is_r
 use crate::raft::group::Group;
 use crate::replica::Replica;
 
-/// The first voters of a topology, with their ranks for leading group 0.
-#[must_use]
-pub fn ranked(topology: &Topology) -> Vec<Ranked> {
-    let voters = topology.voters().filter_map(|node| {
-        let zone = topology.zone(&node.zone)?;
-        Some(Voter::new(node.id, node.zone.clone(), zone.site.clone()))
-    });
-    voters.map(|voter| ranked_in(topology, 0, voter)).collect()
-}
-
 fn ranked_in(topology: &Topology, group: u32, voter: Voter) -> Ranked {
     Ranked { preference: topology.leader_rank(group, &voter.zone), voter }
 }

@@ -17,6 +17,7 @@ mod survey;
 pub(super) mod units;
 
 use std::time::Duration;
+use tercet_datadir::log::durable;
 
 use tercet_storage::{LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
 
@@ -26,10 +27,9 @@ pub use survey::answer;
 use self::judge::{Lost, Verdict, Why, is_another_leaders, judge};
 use self::survey::{Leader, Survey, Wanted, vote_term};
 use super::Replica;
-pub(crate) use super::durable;
 use super::groups::{Quarantine, Standing};
 use crate::keys::lost_tables;
-use crate::raft::vote_after_loss;
+use tercet_datadir::codec::vote_after_loss;
 
 /// Pause before the voters are asked again.
 const PAUSE: Duration = Duration::from_millis(300);

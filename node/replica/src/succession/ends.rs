@@ -1,4 +1,4 @@
-//! Finds where the logs of an old data directory end, and records that in group 0. A fenced node says it in every greeting and answer.
+//! Finds where the logs of a fenced node end, and records the ends of old logs in group 0. A fenced node says it in every greeting and answer.
 //!
 //! Invariants: a node states its end only after its groups have stopped and its log is flushed; it speaks only for itself; the end of a
 //! damaged log is only a lower bound.
@@ -6,18 +6,18 @@
 use std::time::Duration;
 
 use prost::Message as _;
+use tercet_datadir::ends::{in_epoch, of_record};
+use tercet_datadir::salvage::describe;
+use tercet_datadir::tail;
 use tercet_ledger::old_ends::{End as _, is_recorded, owner_of};
 use tercet_ledger::premises;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_proto::topology::MAX_GROUPS;
 use tercet_proto::v1;
 use tercet_proto::v1::old_end::{Basis, Record, Tail};
-use tercet_storage::{ClosedLog, LogError, LogPoint, LogRecord, SegmentLog};
+use tercet_storage::{LogError, LogPoint, SegmentLog};
 
-use super::salvage::{OldLog, describe};
-use super::tail;
-use crate::epoch::{Epoch, Standing};
+use crate::epoch::Standing;
 use crate::ledger::{Command, describe_history};
 use crate::raft::runtime::run_blocking;
 use crate::replica::Replica;
@@ -28,22 +28,6 @@ const RECORD_PAUSE: Duration = Duration::from_millis(250);
 const NAMES_BYTES_MAX: usize = 1_024;
 /// Maximum size of one of its records.
 const RECORD_BYTES_MAX: usize = 40;
-
-/// The record at an index of a closed log. Its digest is empty if it is encrypted or damaged. None: the log does not hold it.
-#[must_use]
-pub fn record_at(log: &ClosedLog, group: u32, index: u64) -> Option<Record> {
-    let point = log.point(group, index)?;
-    match log.read(group, index).unwrap_or_default() {
-        Some(record) if record.tag == OldLog::TAG_LOST => None,
-        read => Some(describe(point, read)),
-    }
-}
-
-/// A record that was read, as it is compared with that of another log.
-#[must_use]
-pub fn of_record(record: LogRecord) -> Record {
-    describe(record.point(), Some(record))
-}
 
 /// The record at an index of this node's log. None: it is not known to be committed, or this node cannot get it. A recovery
 /// must not depend on a store that was lost with the city.
@@ -67,38 +51,6 @@ pub(crate) async fn committed_record(
         Ok(Err(error)) if error.is_store_away() => Ok(None),
         Ok(Err(error)) => Err(unreadable(error.to_string())),
         Err(_) => Err(unreadable("the node is stopping".to_owned())),
-    }
-}
-
-/// The end of an old log, as far as it is seen.
-#[must_use]
-pub fn of_old_log(old: &OldLog, cluster_id: [u8; 16], epoch: Epoch) -> v1::OldEnd {
-    let last = |group| {
-        let purged = old.log.state(group).purged;
-        let in_segments = old.last(group).filter(|last| Some(*last) > purged);
-        let record = in_segments.and_then(|last| record_at(&old.log, group, last.index));
-        let archived =
-            |point: LogPoint| describe(point, old.log.read(group, point.index).unwrap_or_default());
-        record.or_else(|| purged.map(archived)).unwrap_or_default()
-    };
-    let count = old.log.groups().last().map_or(0, |group| group.saturating_add(1));
-    v1::OldEnd {
-        node_id: old.node_id,
-        node: old.name.clone(),
-        incarnation: old.incarnation,
-        groups: (0..count.min(MAX_GROUPS)).map(last).collect(),
-        ..in_epoch(cluster_id, epoch)
-    }
-}
-
-/// An end that names only its cluster and epoch.
-#[must_use]
-pub fn in_epoch(cluster_id: [u8; 16], epoch: Epoch) -> v1::OldEnd {
-    v1::OldEnd {
-        cluster_id: cluster_id.to_vec().into(),
-        epoch: epoch.number,
-        epoch_id: epoch.id.to_vec().into(),
-        ..Default::default()
     }
 }
 

@@ -9,18 +9,20 @@
 
 use std::time::Duration;
 
-use super::refused;
+use tercet_datadir::codec::{TAG_MEMBERSHIP, membership_of};
+use tercet_datadir::log::{committed_index, durable};
 use tercet_proto::refusal::{Cause, Refusal};
-use tercet_storage::{GroupState, LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
+use tercet_storage::{LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
 use tokio::time::Instant;
 
+use super::refused;
 use crate::epoch::{Contact, Keeper, Loss, Record, Standing, Start, State};
 use crate::keys::SledKeys;
 use crate::ledger::stored_rebirth;
-use crate::raft::codec::{TAG_MEMBERSHIP, decode_vote, encode_vote, membership_of};
+use crate::raft::codec::{decode_vote, encode_vote};
 use crate::raft::types::Vote;
 use crate::replica::Replica;
-use crate::replica::repair::{describe, durable, lost_for_good, purge_archived};
+use crate::replica::repair::{describe, lost_for_good, purge_archived};
 
 /// Distance to the terms of the lost city. The city may keep holding elections; its epoch is over in any case, and this only keeps
 /// the numbers apart.
@@ -62,12 +64,6 @@ pub async fn survey(replica: &Replica) -> Result<Vec<Start>, Refusal> {
         });
     }
     Ok(starts)
-}
-
-/// The last index that a log knows to be committed. Only committed records are purged, and the purge may be the newer of the two.
-#[must_use]
-pub fn committed_index(state: &GroupState) -> u64 {
-    state.committed.into_iter().chain(state.purged).map(|point| point.index).max().unwrap_or(0)
 }
 
 /// The index through which the committed part of this node's log is also that of the newest epoch. A fenced node's log parts from it where the

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tercet_datadir::log::committed_index;
 use tercet_ledger::premises;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
@@ -34,7 +35,7 @@ pub(super) fn describe_copy(node: &Replica) -> v1::PeerCopy {
         let led = node.group(group).ok().filter(|group| group.out_of_contact() < limit);
         v1::PeerLog {
             last: last.map(|last| v1::PeerLogId { term: last.term, index: last.index }),
-            committed: logs::committed_index(&state),
+            committed: committed_index(&state),
             damaged: logs::intact_through(node.log(), group).is_some(),
             members: electorate::to_wire(&node.electorate(group)),
             leader: led.and_then(|group| group.leader()).unwrap_or(0),

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::json;
 use tercet_backup::StoreRequest;
+use tercet_datadir::codec::TAG_PROPOSAL;
+use tercet_datadir::log::not_read;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -25,9 +27,7 @@ use crate::clock::now_us;
 use crate::epoch::{Epoch, Standing};
 use crate::ledger::{CommandView, ProposalView};
 use crate::node::Node;
-use crate::raft::codec::TAG_PROPOSAL;
 use crate::raft::group::Group;
-use crate::replica::not_read;
 use crate::requests::asker::Asker;
 use crate::status::archive::archived_unit;
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use tercet_datadir::topology_file::TruthError;
 use tercet_proto::tls::Name;
 use tercet_proto::topology;
 use tercet_storage::LogError;
@@ -14,7 +15,6 @@ use crate::identity::IdentityError;
 use crate::keys::ConvertError;
 use crate::raft::group::GroupError;
 use crate::raft::network::peers::BadAddress;
-use crate::topology_truth::TruthError;
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]

@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use tercet_datadir::topology_file;
 use tercet_storage::index::Index;
 
 use super::ServerError;
@@ -14,7 +15,6 @@ use crate::identity::format;
 use crate::keys::{Conversions, ConvertError, SledKeys};
 use crate::level::OLDEST;
 use crate::room::free_bytes;
-use crate::topology_truth::Truth;
 
 /// With less free space the index may not open, so the need of its conversion cannot be measured.
 const OPENING_BYTES: u64 = 8 << 20;
@@ -39,7 +39,7 @@ pub(super) fn finish(dir: &Path, index: &Arc<Index>, groups: u32) -> Result<(), 
     let failed = |source| ServerError::Migration { dir: dir.to_path_buf(), source };
     let keys = SledKeys(index.clone());
     let conversions = Conversions::plan(&keys, 0..groups).map_err(failed)?;
-    if let Some(level) = Truth::raise_stored(dir)? {
+    if let Some(level) = topology_file::raise_stored(dir)? {
         tracing::info!(dir = %dir.display(), "the data directory is migrated from level {level} to level {OLDEST}");
     }
     match conversions.run() {

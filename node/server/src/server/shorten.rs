@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use tercet_base::durable::{rename, sync_dir};
+use tercet_datadir::log::committed_index;
 use tercet_proto::canonical::sha256;
 use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_storage::disk::open_directory;
@@ -27,7 +28,7 @@ use super::{ServerError, disk_choice, given_up, open_log};
 use crate::epoch::{Loss, Record};
 use crate::identity::Identity;
 use crate::replica::repair::purge_archived;
-use crate::succession::logs::{committed_index, intact_through, losses};
+use crate::succession::logs::{intact_through, losses};
 
 /// Payload bytes that are copied at once.
 const PORTION_BYTES: usize = 8 << 20;

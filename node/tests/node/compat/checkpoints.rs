@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_node::identity::key::unlock;
 use tercet_node::keys::{Conversions, ConvertError, SledKeys, lost_tables};
 use tercet_node::ledger::{CommandView, Conversion, Ledger, Mark, Policies, ProposalView};
-use tercet_node::raft::codec::TAG_PROPOSAL;
 use tercet_node::raft::snapshot::{decode_stored_membership, encode_stored_membership};
 use tercet_proto::v1::abandoned_history::State;
 use tercet_storage::archive::Archive;

@@ -75,9 +75,9 @@ impl Reader<'_> {
 
 #[cfg(test)]
 mod tests {
+    use tercet_datadir::log::not_read;
     use tercet_proto::reason::Reason;
     use tercet_proto::refusal::Refusal;
-    use tercet_replica::replica::not_read;
     use tercet_storage::LogError;
 
     use super::*;

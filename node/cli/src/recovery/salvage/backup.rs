@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use tercet_backup::{BackupError, ClusterId, Point, Repository};
+use tercet_datadir::salvage::OldLog;
 use tercet_ledger::ledger::Ledger;
 use tercet_recovery::abandoned::BACKUP;
 use tercet_recovery::salvage::{Gap, Origin, Source};
-use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::cipher::{self, Key};
 use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::folder::DirFolder;

@@ -1,12 +1,12 @@
 //! Tells of the entries that have another outcome now than in the lost city.
 
-use tercet_replica::succession::salvage::Evidence;
-
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::{counted, notice, printable};
+use tercet_datadir::salvage::Evidence;
 use tercet_recovery::salvaged::explain::explain;
 use tercet_recovery::salvaged::now::Now;
 use tercet_recovery::salvaged::{Outcomes, Recorded, Salvaged};
+
+use crate::common::exit::{Exit, Failure};
+use crate::common::output::{counted, notice, printable};
 
 /// So many conflicts are named. The lines have all of them.
 const CONFLICTS_SHOWN: usize = 20;

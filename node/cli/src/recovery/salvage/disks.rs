@@ -7,15 +7,15 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tercet_datadir::ends::of_old_log;
 use tercet_datadir::identity::format::{self, FormatError};
 use tercet_datadir::identity::{IdentityError, Resting, key};
+use tercet_datadir::incoming::READY;
 use tercet_datadir::keys::{copy_index, open_stored};
+use tercet_datadir::salvage::OldLog;
 use tercet_ledger::old_ends::source_name;
 use tercet_recovery::abandoned::{Abandoned, UNREADABLE, owner_of};
 use tercet_recovery::salvage::{Directory, Origin, Resumed, Source};
-use tercet_replica::replica::copy::READY;
-use tercet_replica::succession::ends::of_old_log;
-use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::archive::Archive;
 use tercet_storage::cipher::{self, Key, WrappingKeys};
 use tercet_storage::folder::DirFolder;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_base::durable::{self, Access};
+use tercet_datadir::ends::in_epoch;
 use tercet_datadir::identity::key;
 use tercet_datadir::identity::old_directory::{PIECE_BYTES, is_handed_out};
 use tercet_ledger::epoch::Epoch;
@@ -18,7 +19,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::read_old_directory_response::File;
 use tercet_recovery::abandoned::{Abandoned, AtHand, owner_of};
-use tercet_replica::succession::ends::in_epoch;
 use tercet_storage::cipher::{Key, WrappingKeys};
 use tercet_storage::files;
 

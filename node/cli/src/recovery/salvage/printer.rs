@@ -5,19 +5,18 @@ use std::path::Path;
 
 use serde_json::json;
 use tercet_clearing::Notice;
+use tercet_datadir::salvage::commands::Setting;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_recovery::abandoned::Abandoned;
 use tercet_recovery::error::Error;
 use tercet_recovery::salvage::{Event, Output, Replayed, Tally, access_file};
-use tercet_replica::succession::salvage::commands::Setting;
 
 use super::differences::Differences;
 use super::disks::tell_damaged_units;
 use super::receipts::Receipts;
 use super::summary::{self, Digits, Kind, Sum};
-use crate::common::exit::describe_refusal;
-use crate::common::exit::{Exit, Failure};
+use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{Lines, counted, even_unread, notice, notify, printable};
 use crate::recovery::abandoned::{describe_incomplete, findings, statements};
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tercet_datadir::salvage::{Evidence, History, Note};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
-use tercet_replica::succession::salvage::{Evidence, History, Note};
+use tercet_recovery::salvaged::now::Now;
 
 use crate::common::meaning::describe;
 use crate::common::output::{Column, notice, printable, table};
 use crate::money::{format_amount, format_count};
-use tercet_recovery::salvaged::now::Now;
 
 const BOOK: &str = "tercet salvage DIR --book";
 

@@ -14,9 +14,9 @@ use tercet_backup::{
     Store, Unit, View, is_due,
 };
 use tercet_clearing::Notice;
+use tercet_datadir::rows::table_name;
 use tercet_proto::v1;
 use tercet_proto::v1::read_checkpoint_request::Step;
-use tercet_replica::raft::state_machine::table_name;
 use tercet_storage::archive::{TermSpan, UnitId};
 use tercet_storage::cipher::WrappingKeys;
 use tercet_storage::table::TableId;

@@ -14,7 +14,7 @@ use tercet_backup::{
 };
 use tercet_clearing::Notice;
 use tercet_clearing::overrides::Doubt;
-use tercet_replica::raft::codec::CUTS;
+use tercet_datadir::codec::CUTS;
 use tercet_storage::cipher::WrappingKeys;
 use tokio::signal::unix::{SignalKind, signal};
 

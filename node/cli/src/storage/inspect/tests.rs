@@ -2,16 +2,15 @@
 
 use std::sync::mpsc;
 
+use tercet_datadir::codec::{TAG_BLANK, TAG_PROPOSAL, Vote, encode_vote};
+use tercet_ledger::ledger::{PreparedCommand, ProposalBuilder, ProposalHeader};
+use tercet_proto::v1;
 use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::inspect::inspect_disk;
 use tercet_storage::{LogOptions, LogRecord, SegmentLog};
 
 use super::*;
 use crate::common::sample::sample_entries;
-use tercet_ledger::ledger::{PreparedCommand, ProposalBuilder, ProposalHeader};
-use tercet_proto::v1;
-use tercet_replica::raft::codec::{TAG_BLANK, TAG_PROPOSAL, encode_vote};
-use tercet_replica::raft::types::{LeaderId, Vote};
 
 /// A data directory whose log holds a blank entry and a proposal of three entries.
 fn data_dir() -> tempfile::TempDir {
@@ -46,7 +45,7 @@ fn votes_are_listed_with_whom_they_are_for() {
     let (log, _) = SegmentLog::open(disk, options).expect("a log");
     let (done, finished) = mpsc::channel();
     for committed in [false, true] {
-        let vote = encode_vote(&Vote { leader_id: LeaderId { term: 4, voted_for: 3 }, committed });
+        let vote = encode_vote(&Vote { term: 4, node: 3, committed });
         let done = done.clone();
         log.save_vote(0, vote, Box::new(move |result| drop(done.send(result)))).expect("accepted");
         finished.recv().expect("answered").expect("durable");

@@ -5,9 +5,9 @@
 use std::path::Path;
 
 use tercet_backup::{BackupError, ClusterId, EpochName, Point, PointName, Repository};
+use tercet_datadir::rebirth::{Birth, BuildError, Builder, Dropped};
 use tercet_ledger::epoch::Epoch;
 use tercet_proto::topology::Topology;
-use tercet_replica::rebirth::{Birth, BuildError, Builder, Dropped};
 use tercet_storage::cipher::WrappingKeys;
 
 use super::choose::MEND;

@@ -9,11 +9,11 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_datadir::identity::key;
 use tercet_datadir::keys::SledKeys;
 use tercet_ledger::ledger::{BalanceRow, CommandView, Journal, Ledger, ProposalView, entries_of};
 use tercet_proto::v1;
-use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::ClosedLog;
 use tercet_storage::cipher::{self, WrappingKeys};
 use tercet_storage::folder::DirFolder;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use tercet_backup::{Point, Repository};
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_ledger::ledger::{Command, CommandView, ProposalView};
-use tercet_replica::raft::codec::TAG_PROPOSAL;
 
 use crate::common::borrower::Borrower;
 use crate::common::exit::{Exit, Failure};

@@ -6,9 +6,9 @@ use std::io::Write as _;
 
 use tercet_backup::{Checkpoint, CheckpointName, Point, Repository, name_records};
 use tercet_clearing::Notice;
+use tercet_datadir::codec::TAG_PROPOSAL;
+use tercet_datadir::rebirth::{Bequest, Builder, Heir};
 use tercet_ledger::ledger::ProposalView;
-use tercet_replica::raft::codec::TAG_PROPOSAL;
-use tercet_replica::rebirth::{Bequest, Builder, Heir};
 use tercet_storage::LogRecord;
 use tercet_storage::table::TableId;
 

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use tercet_datadir::identity::parts::FoundLog;
 use tercet_datadir::identity::{check_node_file, key};
 use tercet_datadir::keys::{open_stored, read_index};
+use tercet_datadir::{rows, topology_file};
 use tercet_proto::topology::Topology;
-use tercet_replica::raft::electorate;
-use tercet_replica::topology_truth::Truth;
 use tercet_storage::ClosedLog;
 use tercet_storage::archive::{self, Fault};
 use tercet_storage::cipher::WrappingKeys;
@@ -63,7 +62,8 @@ impl Recheck<'_> {
             Failure::new(Exit::Verification, printable(&why))
         };
         let log = self.check_log(dir).map_err(not_whole)?;
-        Truth::check_stored(&dir.path, &self.plan.cluster_id).map_err(|error| not_whole(error.into()))?;
+        topology_file::check_stored(&dir.path, &self.plan.cluster_id)
+            .map_err(|error| not_whole(error.into()))?;
 
         let scratch = ScratchDir::new(self.scratch, std::slice::from_ref(&dir.path))?;
         let index = read_index(
@@ -139,7 +139,7 @@ fn check_state(index: &Arc<Index>, log: &ClosedLog, cut: &GroupCut) -> Result<()
         .applied()
         .filter(|(_, applied)| *applied >= cut.last_index + APPENDED_RECORDS)
         .ok_or_else(|| format!("its index lacks the restored state of group {group}"))?;
-    let (_, voters_index) = electorate::checkpointed(index, group).at;
+    let (_, voters_index) = rows::checkpointed_voters(index, group).at;
     if voters_index <= cut.last_index {
         return Err(format!("its index lacks the new voters of group {group}").into());
     }

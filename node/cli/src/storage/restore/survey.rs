@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tercet_backup::{ClusterId, EpochName, Point, Repository};
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_ledger::epoch::{Epoch, Record};
 use tercet_ledger::ledger::{
     AccessText, Command, CommandView, EntryOutcome, Journal, Ledger, LedgerError, Outcome, ProposalView,
     entries_of,
 };
-use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::LogRecord;
 
 use super::dropped::Era;

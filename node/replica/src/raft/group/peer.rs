@@ -9,13 +9,13 @@ use openraft::LogIdOptionExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest};
+use tercet_datadir::codec::CodecError;
 use tercet_proto::v1;
 
 use super::Group;
 use crate::placement::Watermarks;
 use crate::raft::codec::{
-    CodecError, decode_vote, entry_from_wire, log_id_from_wire, log_id_to_wire, to_point, vote_from_wire,
-    vote_to_wire,
+    decode_vote, entry_from_wire, log_id_from_wire, log_id_to_wire, to_point, vote_from_wire, vote_to_wire,
 };
 use crate::raft::deferred::is_deferred;
 use crate::raft::network::payload_bytes;

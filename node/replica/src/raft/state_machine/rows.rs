@@ -1,19 +1,18 @@
-//! A group's rows in the index as a whole, with the tables that they list: giving them to another node, taking another node's, and giving them up.
+//! A group's rows in the index as a whole, with the tables that they list: giving them to another node, snapshots, and giving them up.
 //!
 //! Invariants: what is exported is one checkpoint; rows are replaced by one commit, before which their tables are durable; each of these can be
 //! repeated after a crash.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use tercet_storage::folder::parent;
+use tercet_datadir::rows::{commit_rows, link, membership_key, table_name};
 use tercet_storage::index::{Index, Tables};
-use tercet_storage::table::{Table, TableId, TableInfo, path_of};
+use tercet_storage::table::{TableInfo, path_of};
 
-use super::{Failing, GroupState, invalid, membership_key};
+use super::{Failing, GroupState, invalid};
 use crate::keys::SledKeys;
-use crate::ledger::{Ledger, Pair, listed_table};
+use crate::ledger::Ledger;
 use crate::raft::snapshot::{
     Snapshot, SnapshotData, SnapshotMeta, decode_pairs, decode_stored_membership, encode_pairs,
     encode_stored_membership, ensure_within,
@@ -46,21 +45,8 @@ pub enum ExportError {
     Io(#[from] io::Error),
 }
 
-/// The name of a table's file, without its directory.
-#[must_use]
-pub fn table_name(id: TableId) -> String {
-    let path = path_of(0, id);
-    path.rsplit('/').next().unwrap_or_default().to_owned()
-}
-
 fn ensure_exportable(ledger: &Ledger) -> Result<(), ExportError> {
     ledger.tables().lost().map_or(Ok(()), |why| Err(ExportError::Lost(why.to_owned())))
-}
-
-/// Gives a file a second name, in place of any other file.
-fn link(files: &Tables, from: &str, to: &str) -> io::Result<()> {
-    files.folder().remove(to)?;
-    files.folder().link(from, to)
 }
 
 impl GroupState {
@@ -145,51 +131,6 @@ impl GroupState {
         self.keep(Snapshot { meta: meta.clone(), snapshot: data.clone() });
         Ok(())
     }
-}
-
-/// Makes these the only rows of a group.
-fn commit_rows(index: &Index, group: u32, rows: Vec<Pair>) -> io::Result<()> {
-    let mut writes = BTreeMap::from([(membership_key(group), None)]);
-    let mut remove = |key: &[u8], _: &[u8]| {
-        writes.insert(key.to_vec(), None);
-        true
-    };
-    index.scan_prefix(&Ledger::key_prefix(group), &mut remove).map_err(io::Error::other)?;
-    writes.extend(rows.into_iter().map(|(key, value)| (key, Some(value))));
-    index.commit(writes.into_iter().collect()).map_err(io::Error::other)
-}
-
-/// Gives a stopped group the rows that another node has [exported](GroupState::export), and the tables that they list, from the directory `from`.
-/// Those files stay there, so the call can be repeated.
-///
-/// # Errors
-/// A row is not of this group, a table is missing or not the listed one, or the disk fails.
-pub fn replace_rows(index: &Index, group: u32, rows: Vec<Pair>, from: &str) -> io::Result<()> {
-    let files = index.tables().ok_or_else(|| io::Error::other("the index has no tables attached"))?;
-    let (prefix, membership) = (Ledger::key_prefix(group), membership_key(group));
-    let mut ids = Vec::new();
-    for (key, value) in &rows {
-        if !key.starts_with(&prefix) && *key != membership {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a row is not of group {group}")));
-        }
-        let Some((_, info)) = listed_table(key, value).map_err(invalid)? else { continue };
-        let (source, target) = (format!("{from}/{}", table_name(info.id)), path_of(group, info.id));
-        let open = |path: &str| Table::open(files.folder().clone(), path, &info);
-        match open(&source) {
-            Ok(_) => link(&files, &source, &target)?,
-            // An earlier call has linked it.
-            Err(_) if open(&target).is_ok() => {}
-            Err(error) => return Err(invalid(error)),
-        }
-        ids.push(info.id);
-    }
-    if let Some(id) = ids.first() {
-        files.folder().sync_dir(parent(&path_of(group, *id)))?;
-    }
-    commit_rows(index, group, rows)?;
-    files.remove_all_but(group, &ids);
-    files.clear_loss(group);
-    Ok(())
 }
 
 /// Removes the rows and tables of a stopped group that has lost a table. The tables go first: that makes room, and the group stays lost until the

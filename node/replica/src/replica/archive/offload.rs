@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use tercet_datadir::codec::{CUTS, TAG_PROPOSAL};
 use tercet_storage::archive::{Archive, ArchiveError, Checked, Offload, UnitInfo};
 use tokio::time::{Instant, sleep};
 
@@ -15,7 +16,6 @@ use super::job::{self, Failure, Pace};
 use super::policy::{Place, place};
 use crate::blocking::wait_for;
 use crate::ledger::ProposalView;
-use crate::raft::codec::{CUTS, TAG_PROPOSAL};
 use crate::raft::group::Group;
 use crate::raft::runtime::run_blocking;
 use crate::replica::Replica;

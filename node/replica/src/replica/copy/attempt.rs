@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tercet_datadir::incoming::is_ready;
 use tercet_storage::archive::Archive;
 use tercet_storage::folder::Folder;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::Instant;
 
-use super::install::is_ready;
 use super::manifest::{INCOMING, dir_of};
 use super::policy::backoff;
 use super::progress::Progress;

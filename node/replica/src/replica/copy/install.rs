@@ -13,19 +13,20 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use tercet_datadir::incoming::{READY, is_ready};
+use tercet_datadir::log::durable;
+use tercet_datadir::rows::replace_rows;
 use tercet_storage::archive::{Archive, ArchiveError, Cluster, Head, InFolder, UnitError};
 use tercet_storage::folder::{Folder, is_shortage};
 use tercet_storage::index::Index;
 use tercet_storage::{LogError, LogRecord, SegmentLog};
 
-use super::manifest::{BadOffer, File, INCOMING, Kind, Manifest, READY, UNITS, dir_from, dir_of};
+use super::manifest::{BadOffer, File, INCOMING, Kind, Manifest, UNITS, dir_from, dir_of};
 use super::policy::{self, Fit, Misfit};
 use super::rows;
 use crate::blocking::wait_for;
 use crate::raft::codec::{decode_vote, encode_vote};
-use crate::raft::state_machine::replace_rows;
 use crate::raft::types::Vote;
-use crate::replica::durable;
 
 /// The payload of the tail that is appended at once.
 const PORTION_BYTES: usize = 1 << 20;
@@ -65,12 +66,6 @@ pub(super) enum Unusable {
     Archive(#[from] ArchiveError),
     #[error(transparent)]
     Log(#[from] LogError),
-}
-
-/// Whether a directory has a copy that is not installed yet. Its log, archive and index may then be at any step of that.
-#[must_use]
-pub fn is_ready(folder: &dyn Folder) -> bool {
-    !folder.len(READY).is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }
 
 /// Compares a group's log with an offer. `applied` is how far the group is known to have applied it.

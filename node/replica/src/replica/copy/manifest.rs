@@ -3,18 +3,16 @@
 //! Invariant: every path is made of numbers here, so no text of a peer ever names a file.
 
 use prost::Message as _;
+use tercet_datadir::rows::table_name;
 use tercet_proto::v1;
 use tercet_storage::LogPoint;
 use tercet_storage::archive::{UnitId, file_name};
 use tercet_storage::table::TableId;
 
 use super::policy::Fit;
-use crate::raft::state_machine::table_name;
 
 /// The directory of the files that have arrived.
 pub(super) const INCOMING: &str = "incoming";
-/// This file says that a copy is complete, and has to be installed before its group starts.
-pub const READY: &str = "incoming/READY";
 /// The directory of a group's units, whoever has sent them.
 pub(super) const UNITS: &str = "units";
 

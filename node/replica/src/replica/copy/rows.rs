@@ -4,6 +4,7 @@
 
 use std::io::{self, Write};
 
+use tercet_datadir::rows::decode;
 use tercet_storage::folder::Folder;
 
 /// Writes rows, and computes the file's CRC.
@@ -46,19 +47,6 @@ pub(super) fn read_checked(folder: &dyn Folder, path: &str, crc: u32) -> io::Res
 /// Reads the rows.
 pub(super) fn read(folder: &dyn Folder, path: &str, crc: u32) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     decode(&read_checked(folder, path, crc)?).ok_or_else(|| damaged(path))
-}
-
-pub(crate) fn decode(mut bytes: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
-    let mut rows = Vec::new();
-    while !bytes.is_empty() {
-        let (key_bytes, rest) = bytes.split_first_chunk()?;
-        let (value_bytes, rest) = rest.split_first_chunk()?;
-        let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_bytes) as usize)?;
-        let (value, rest) = rest.split_at_checked(u32::from_le_bytes(*value_bytes) as usize)?;
-        rows.push((key.to_vec(), value.to_vec()));
-        bytes = rest;
-    }
-    Some(rows)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tercet_datadir::log::not_read;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -19,7 +20,7 @@ use super::judge::{Answer, Held, Why};
 use crate::placement::Electorate;
 use crate::raft::codec::decode_vote;
 use crate::raft::electorate;
-use crate::replica::{Replica, not_read};
+use crate::replica::Replica;
 
 /// How long a voter may take to answer, and for each piece of its answer.
 const PATIENCE: Duration = Duration::from_secs(2);

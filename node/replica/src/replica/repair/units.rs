@@ -15,6 +15,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tercet_datadir::codec::CUTS;
 use tercet_storage::archive::{Archive, ArchiveError, Damage, Fault, Progress, Remains};
 use tercet_storage::{LogPoint, LogRecord, SegmentLog};
 use tokio::sync::Notify;
@@ -23,7 +24,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::WANTED_AT_ONCE;
 use super::survey::{Wanted, intact_at};
 use crate::blocking::wait_for;
-use crate::raft::codec::CUTS;
 use crate::raft::runtime::run_blocking;
 use crate::replica::Replica;
 

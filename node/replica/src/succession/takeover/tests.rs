@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::future::{BoxFuture, ready};
+use tercet_datadir::log::durable;
 use tercet_proto::refusal::Cause;
 use tercet_proto::topology::Topology;
 use tercet_storage::disk::SimDisk;
@@ -21,7 +22,6 @@ use crate::epoch::{Keeper, Loss, Survivor};
 use crate::proof::{Proof, ProofSink};
 use crate::raft::network::carrier::{CarriedAnswers, Carrier};
 use crate::raft::network::transport::Transport;
-use crate::replica::repair::durable;
 use crate::replica::{Parts, Reports};
 use crate::topology_truth::Truth;
 

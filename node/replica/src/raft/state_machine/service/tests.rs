@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use openraft::EntryPayload;
+use tercet_datadir::rows::{replace_rows, table_name};
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, Hash, JournalSettings};
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 use super::{GroupState, Replay};
 use crate::keys::{Allowance, Did, TendError, Tender, check_tables, checkpoint_offline, lost_tables};
 use crate::ledger::{Command, Ledger, PreparedCommand, ProposalBuilder, ProposalHeader, listed_tables};
-use crate::raft::state_machine::{ExportError, replace_rows, table_name};
+use crate::raft::state_machine::ExportError;
 use crate::raft::types::{Proposal, log_id};
 
 const OPTIONS: TableOptions = TableOptions {

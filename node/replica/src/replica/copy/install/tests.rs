@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, Hash, JournalSettings};
 use tercet_proto::v1::entry::Kind as EntryKind;
 use tercet_proto::v1::posting::Side;
@@ -17,7 +18,6 @@ use tercet_storage::{Done, LogDriver, LogOptions};
 use super::*;
 use crate::keys::{SledKeys, checkpoint_offline};
 use crate::ledger::{Command, Ledger, PreparedCommand, ProposalBuilder, ProposalHeader};
-use crate::raft::codec::TAG_PROPOSAL;
 use crate::raft::state_machine::GroupState;
 use crate::replica::copy::export::Export;
 

@@ -12,9 +12,9 @@ use tercet_storage::{LogPoint, LogRecord, SegmentLog};
 
 use super::salvage::OldLog;
 use super::salvage::commands::{Remedy, remedy};
+use crate::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL};
 use crate::epoch::{Epoch, Record};
 use crate::ledger::{Command, CommandView, ProposalView};
-use crate::raft::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL};
 
 /// Whether the city has answered a command by itself, or could answer others because of it.
 fn is_answered_alone(command: &Command) -> bool {
@@ -102,7 +102,8 @@ fn judge(log: &dyn Log, epoch: Epoch, takeover: &Record) -> Tail {
 }
 
 /// The tail of a fenced node's own log, which is intact and of `epoch`. It blocks.
-pub(super) fn of_own_log(log: &SegmentLog, epoch: Epoch, takeover: &Record) -> Tail {
+#[must_use]
+pub fn of_own_log(log: &SegmentLog, epoch: Epoch, takeover: &Record) -> Tail {
     judge(log, epoch, takeover)
 }
 

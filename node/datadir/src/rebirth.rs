@@ -35,6 +35,7 @@ pub use self::dropped::Dropped;
 pub use self::inherit::{Bequest, Heir};
 use self::units::{Fault, Units};
 use crate::access::Table;
+use crate::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL, membership_of, vote_after_loss};
 use crate::data_dir::{self, hex};
 use crate::epoch::Keeper as _;
 use crate::identity::{Drawn, Identity, IdentityError};
@@ -44,12 +45,10 @@ use crate::ledger::{
     ProposalView, Rebirth,
 };
 use crate::level::legacy::{REBORN, TRACKED_HISTORIES};
-use crate::raft::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL, membership_of, vote_after_loss};
-use crate::raft::electorate;
-use crate::raft::state_machine::replace_rows;
-use crate::replica::copy::decode_rows;
-use crate::replica::durable;
-use crate::topology_truth::Truth;
+use crate::log::durable;
+use crate::rows;
+use crate::rows::replace_rows;
+use crate::topology_file;
 
 /// Distance to the original's last term. It only keeps the numbers apart: the clusters take no messages from each other.
 const TERMS_APART: u64 = 1_000;
@@ -292,7 +291,7 @@ impl Builder {
         for (ledger, records) in self.ledgers.iter_mut().zip(ends) {
             let [voters, .., rebirth] = &records[..] else { return Err("a group has no rebirth".into()) };
             let (group, last) = (ledger.group(), rebirth.point());
-            let row = electorate::checkpoint_row(group, voters)?;
+            let row = rows::membership_row(group, voters)?;
             let vote = vote_after_loss(last.term, None, identity.node_id());
             block_on(durable(|done| log.append(group, records, done)))?;
             log.save_committed(group, last)?;
@@ -306,7 +305,8 @@ impl Builder {
         log.close();
         log.failure().map_or(Ok(()), Err)?;
         let cluster = self.ledgers.first().and_then(Ledger::cluster).ok_or("group 0 has no cluster")?;
-        Truth::new(identity.dir(), self.birth.topology.clone(), None, false)?.keep_copied(cluster)?;
+        topology_file::ensure_spoken(cluster.level)?;
+        topology_file::write(identity.dir(), &topology_file::at_running_level(cluster.clone()))?;
         identity.learn_cluster_id(&hex(&cluster.id))?;
         // With a start counted, the node notices a log that is lost before its first one.
         Ok(identity.begin(log.durable_batch())?)
@@ -318,7 +318,8 @@ impl Builder {
 /// # Errors
 /// The rows are malformed, a table is not the listed one, or the disk fails.
 pub fn load_checkpoint(index: &Arc<Index>, group: u32, rows: &[u8]) -> std::io::Result<Ledger> {
-    let rows = decode_rows(rows).ok_or_else(|| std::io::Error::other("a checkpoint's rows are malformed"))?;
+    let rows =
+        rows::decode(rows).ok_or_else(|| std::io::Error::other("a checkpoint's rows are malformed"))?;
     // No table lies in that directory, so each is expected in its place.
     replace_rows(index, group, rows, "incoming")?;
     let ledger = open_stored(index, group).map_err(std::io::Error::other)?;

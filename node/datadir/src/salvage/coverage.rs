@@ -14,10 +14,10 @@ use tercet_storage::LogPoint;
 use super::evidence::Holders;
 use super::old_log::describe;
 use super::{History, SalvageError};
+use crate::codec::TAG_PROPOSAL;
 use crate::epoch::Record;
 use crate::ledger::Ledger;
 use crate::placement::{Class, Watermarks};
-use crate::raft::codec::TAG_PROPOSAL;
 
 /// By voter: the index through which it can have held a log. A voter that is absent may have held everything.
 pub type Held = BTreeMap<u64, u64>;

@@ -21,14 +21,14 @@ use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_storage::index::Index;
 use tercet_storage::{LogPoint, LogRecord, LostRecord};
 
+use crate::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership};
 use crate::epoch::{Record, Start};
 use crate::keys::{SledKeys, checkpoint_offline};
 use crate::ledger::{
     AppendView, CheckpointTurn, Command, CommandView, Journal, Ledger, Outcome, ProposalView,
 };
 use crate::placement::{Class, Placed, Voter, Watermarks};
-use crate::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership};
-use crate::raft::electorate;
+use crate::rows;
 
 #[allow(missing_docs)]
 pub mod commands;
@@ -46,7 +46,7 @@ pub use self::evidence::Evidence;
 use self::evidence::Holders;
 pub use self::note::Note;
 pub use self::old_log::OldLog;
-pub(super) use self::old_log::describe;
+pub use self::old_log::describe;
 
 /// From this level on, no node answers with an entry that has not reached the class of its request.
 const ANSWERS_WAIT_FROM_LEVEL: u16 = 6;
@@ -271,7 +271,7 @@ impl<'a> History<'a> {
             && let Some(resumed) = checkpoints(self.log.group, index..=self.log.last.index)
         {
             (self.ledger, self.index) = resumed;
-            let voters = electorate::checkpointed(&self.index, self.log.group);
+            let voters = rows::checkpointed_voters(&self.index, self.log.group);
             self.memberships.insert(voters.at.1, voters.halves);
             // The checkpoint does not say which regimes there were before it.
             self.holders.was_degraded |= self.has_applied(self.position);
@@ -307,7 +307,7 @@ impl<'a> History<'a> {
         let Some(record) = self.log.read(index)? else { return self.pass_hole(index, checkpoints) };
         if record.tag == TAG_MEMBERSHIP {
             let membership = decode_membership(&record.payload).map_err(SalvageError::new)?;
-            self.add_members(index, membership.get_joint_config());
+            self.add_members(index, &membership.configs);
         }
         // A checkpoint knows what has become of the entries that it covers.
         let mut outcomes = Vec::new();

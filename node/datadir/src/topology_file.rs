@@ -7,17 +7,53 @@
 //!                 (tercet_proto::topology::Agreed)
 //! ```
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tercet_proto::topology::Agreed;
+use tercet_proto::topology::{Agreed, Timing, Topology};
 use tercet_storage::files;
 
-use super::TruthError;
 use crate::data_dir::{hex, unhex};
 use crate::ledger::{Cluster, Operations};
+use crate::level;
 
 const FILE: &str = "TOPOLOGY";
+
+/// Why a node cannot run with its topology.
+#[derive(Debug, thiserror::Error)]
+pub enum TruthError {
+    /// The file differs in a field that must be equal everywhere.
+    #[error(
+        "topology: the file differs from what the cluster holds: {differences}; correct the file: the cluster's copy is the \
+         truth, and nothing changes this"
+    )]
+    Differs {
+        /// The fields with their values.
+        differences: String,
+    },
+    /// `TOPOLOGY` cannot be read, written or trusted.
+    #[error("data directory {dir}: TOPOLOGY: {why}")]
+    File {
+        /// The directory.
+        dir: PathBuf,
+        /// What is wrong.
+        why: String,
+    },
+    /// The cluster's level is too high for this version.
+    #[error(
+        "the cluster is at level {level}, and this version speaks level {} at most: start the node with a newer version",
+        level::SPOKEN
+    )]
+    Level {
+        /// The cluster's level.
+        level: u16,
+    },
+    /// The copy became known too late to apply it to the running process.
+    #[error(
+        "topology: the cluster's copy has become known, and differs from what this node was started with: {0}; start it again"
+    )]
+    StartAgain(String),
+}
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,7 +67,7 @@ struct TopologyFile {
 }
 
 /// Reads `TOPOLOGY`. None if there is no such file.
-pub(super) fn read(dir: &Path, cluster_id: &str) -> Result<Option<Cluster>, TruthError> {
+pub fn read(dir: &Path, cluster_id: &str) -> Result<Option<Cluster>, TruthError> {
     let fail = |why: String| TruthError::File { dir: dir.to_path_buf(), why };
     let text = match files::read(&dir.join(FILE)) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -61,7 +97,8 @@ pub(super) fn read(dir: &Path, cluster_id: &str) -> Result<Option<Cluster>, Trut
     Ok(Some(Cluster { id, version, level, operations: Operations::default(), topology }))
 }
 
-pub(super) fn write(dir: &Path, cluster: &Cluster) -> Result<(), TruthError> {
+/// Replaces `TOPOLOGY`.
+pub fn write(dir: &Path, cluster: &Cluster) -> Result<(), TruthError> {
     let fail = |why: String| TruthError::File { dir: dir.to_path_buf(), why };
     let file = TopologyFile {
         format: 1,
@@ -76,10 +113,51 @@ pub(super) fn write(dir: &Path, cluster: &Cluster) -> Result<(), TruthError> {
         .map_err(|error| fail(error.to_string()))
 }
 
+/// Checks that a stopped node's `TOPOLOGY` is intact, and belongs to this cluster.
+///
+/// # Errors
+/// It is missing, or cannot be trusted.
+pub fn check_stored(dir: &Path, cluster_id: &str) -> Result<(), TruthError> {
+    let missing = || TruthError::File { dir: dir.to_path_buf(), why: "it is missing".into() };
+    ensure_spoken(read(dir, cluster_id)?.ok_or_else(missing)?.level)
+}
+
+/// Writes [`level::OLDEST`] into a `TOPOLOGY` that states less, so that older releases refuse the directory. Returns the former level.
+/// A file that is missing or damaged is left to the node's start.
+///
+/// # Errors
+/// It cannot be written.
+pub fn raise_stored(dir: &Path) -> Result<Option<u16>, TruthError> {
+    match read(dir, "") {
+        Ok(Some(old)) if old.level < level::OLDEST => {
+            write(dir, &at_running_level(old.clone())).map(|()| Some(old.level))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// The cluster as a node runs with it, while group 0 may still be at a level of an earlier release.
+#[must_use]
+pub fn at_running_level(cluster: Cluster) -> Cluster {
+    Cluster { level: cluster.level.max(level::OLDEST), ..cluster }
+}
+
+/// Checks that this version supports everything that a cluster of this level may write.
+///
+/// # Errors
+/// [`TruthError::Level`].
+pub fn ensure_spoken(level: u16) -> Result<(), TruthError> {
+    if level > level::SPOKEN { Err(TruthError::Level { level }) } else { Ok(()) }
+}
+
+/// The timing from a directory's `TOPOLOGY`, or else the file's. Errors of the directory are reported when it is opened.
+#[must_use]
+pub fn kept_timing(dir: &Path, file: &Topology) -> Timing {
+    read(dir, "").ok().flatten().map_or_else(|| file.timing(), |cluster| cluster.topology.timing)
+}
+
 #[cfg(test)]
 mod tests {
-    use tercet_proto::topology::Topology;
-
     use super::*;
 
     fn cluster(topology: &Topology, version: u64) -> Cluster {

@@ -72,7 +72,7 @@ fn all_nodes_get_the_same_log_and_belong_to_the_new_cluster() {
     assert_eq!((node.cluster_id, node.epoch.floors), (hex(&[9; 16]), vec![7, 4]));
     let index = Arc::new(Index::open(&dir.join("index")).unwrap());
     index.attach(Arc::new(DirFolder::new(&dir)), TableOptions::default());
-    assert_eq!(electorate::checkpointed(&index, 1).voters(), (1..=5).collect());
+    assert_eq!(rows::checkpointed_voters(&index, 1).voters(), (1..=5).collect());
     let zero = Ledger::restore(0, Arc::new(SledKeys(index))).unwrap();
     assert_eq!((zero.cluster_id(), zero.applied()), (Some([9; 16]), Some((1_002, 7))));
     assert_eq!((zero.mapped_group("late"), zero.geo_watermark()), (Some(1), 6));

@@ -7,10 +7,11 @@ use tercet_proto::v1::old_end::Record;
 use tercet_storage::archive::Damage;
 use tercet_storage::{ClosedLog, GroupState, LogPoint, LogRecord};
 
-use crate::replica::copy;
+use crate::incoming;
 
 /// Describes a record so that it can be compared with that of another log.
-pub(in crate::succession) fn describe(point: LogPoint, read: Option<LogRecord>) -> Record {
+#[must_use]
+pub fn describe(point: LogPoint, read: Option<LogRecord>) -> Record {
     let digest = read.map(|record| sha256(&record.payload)[..8].to_vec()).unwrap_or_default();
     Record { term: point.term, index: point.index, digest: digest.into() }
 }
@@ -64,7 +65,7 @@ impl OldLog {
     /// Whether a copy was being installed, which may have left the log and the archive half changed.
     #[must_use]
     pub fn has_unfinished_copy(&self) -> bool {
-        self.log.archive().is_some_and(|archive| copy::is_ready(&**archive.folder()))
+        self.log.archive().is_some_and(|archive| incoming::is_ready(&**archive.folder()))
     }
 
     /// The units that are known to be damaged or missing, or to have a hole. Reading finds more.

@@ -17,8 +17,8 @@ use tercet_storage::archive::{
 use tercet_storage::folder::Writer;
 use tercet_storage::{LogRecord, SegmentLog};
 
-use crate::raft::codec::CUTS;
-use crate::replica::durable;
+use crate::codec::CUTS;
+use crate::log::durable;
 
 /// Records are handed on when they have so many bytes, or are so many.
 const PORTION_BYTES: usize = 1 << 20;

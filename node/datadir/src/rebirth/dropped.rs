@@ -4,9 +4,9 @@
 
 use tercet_proto::v1::AbandonedHistory;
 
+use crate::ends::in_epoch;
 use crate::epoch::Epoch;
 use crate::ledger::history_id;
-use crate::succession::ends::in_epoch;
 
 /// A cluster of which the backup has something behind the cut.
 #[derive(Debug, Clone, PartialEq, Eq)]
