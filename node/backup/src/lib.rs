@@ -59,7 +59,7 @@ pub use prune::Pruned;
 pub use records::Records;
 pub use reports::{Report, Reports, Standing, StoreRequest, is_same_url};
 pub use repository::{Fetched, Plain, Remote, Repository, now_us};
-pub use store::{Settings, Store};
+pub use store::{Memory, Settings, Store};
 pub use usage::{Amount, Usage};
 pub use verify::Verified;
 pub use writer::{Round, Writer};

@@ -5,6 +5,7 @@
 
 mod dir;
 mod distinct;
+mod memory;
 mod s3;
 mod url;
 mod vendors;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 
 use crate::error::{BackupError, Damage, Result};
 use crate::name::ClusterId;
+pub use memory::Memory;
 pub(crate) use vendors::COLD;
 
 /// No object is larger: a unit's 64 MiB, and one more record. It bounds what a reader allocates.

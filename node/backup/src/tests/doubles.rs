@@ -25,7 +25,7 @@ type Hook = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 pub(super) struct Memory {
-    objects: Mutex<BTreeMap<String, Bytes>>,
+    inner: crate::Memory,
     /// After so many more changes, one takes effect and reports a failure.
     pub(super) fails_after: Mutex<Option<u32>>,
     /// Runs once, before the next put of an object whose name holds this text.
@@ -39,7 +39,7 @@ impl Memory {
     }
 
     pub(super) fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
-        self.objects.lock().unwrap()
+        self.inner.objects()
     }
 
     pub(super) fn names(&self, part: &str) -> Vec<String> {
@@ -58,52 +58,32 @@ impl Memory {
         *left = left.and_then(|left| left.checked_sub(1));
         if has_failed { Err(BackupError::Store("503".into())) } else { Ok(()) }
     }
-
-    fn below(&self, dir: &str) -> Vec<(String, u64)> {
-        let dir = if dir.is_empty() { String::new() } else { format!("{dir}/") };
-        let rest = |(name, bytes): (&String, &Bytes)| {
-            Some((name.strip_prefix(&dir)?.to_owned(), bytes.len() as u64))
-        };
-        self.objects().range(dir.clone()..).map_while(rest).collect()
-    }
 }
 
 impl Backend for Memory {
     fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
-        let Range { start, end } = range.unwrap_or(0..u64::MAX);
-        let within = |at: u64, bytes: &Bytes| usize::try_from(at).unwrap().min(bytes.len());
-        Ok(self
-            .objects()
-            .get(name)
-            .map(|all| (all.slice(within(start, all)..within(end, all)), all.len() as u64)))
+        self.inner.get(name, range)
     }
 
     fn exists(&self, name: &str) -> Result<bool> {
-        Ok(self.objects().contains_key(name))
+        self.inner.exists(name)
     }
 
     fn put(&self, name: &str, content: Bytes, put: Put) -> Result<bool> {
         let hook = self.before_put.lock().unwrap().take_if(|(part, _)| name.contains(*part));
         hook.into_iter().for_each(|(_, hook)| hook());
-        if put == Put::Create && self.exists(name)? {
+        if !self.inner.put(name, content, put)? {
             return Ok(false);
         }
-        self.objects().insert(name.to_owned(), content);
         self.changed().map(|()| true)
     }
 
     fn list(&self, dir: &str, after: &str, found: &mut dyn FnMut(&str, u64)) -> Result<()> {
-        let objects =
-            self.below(dir).into_iter().filter(|(name, _)| !name.contains('/') && name.as_str() > after);
-        objects.rev().for_each(|(name, bytes)| found(&name, bytes));
-        Ok(())
+        self.inner.list(dir, after, found)
     }
 
     fn dirs(&self, dir: &str) -> Result<Vec<String>> {
-        let mut dirs: Vec<_> =
-            self.below(dir).iter().filter_map(|(name, _)| Some(name.split_once('/')?.0.to_owned())).collect();
-        dirs.dedup();
-        Ok(dirs)
+        self.inner.dirs(dir)
     }
 
     fn delete(&self, names: &[String]) -> Result<()> {
