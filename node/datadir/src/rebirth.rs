@@ -10,6 +10,7 @@
 //! Invariants: the new records depend only on the original's records and on what the plan says, so they are the same on all nodes,
 //! whichever release builds each; memory does not grow with the log; the directory is of no use before [`Builder::finish`] has returned.
 
+mod blocking_log;
 mod dropped;
 mod inherit;
 mod units;
@@ -18,7 +19,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures::executor::block_on;
 use prost::Message as _;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::AbandonedHistory;
@@ -27,10 +27,11 @@ use tercet_proto::v1::abandoned_history::restore::LogEnd;
 use tercet_storage::archive::{Archive, Cluster, Limits};
 use tercet_storage::cipher::{self, WrappingKeys};
 use tercet_storage::disk::{DiskChoice, open_directory};
-use tercet_storage::folder::DirFolder;
+use tercet_storage::folder::{DirFolder, Folder};
 use tercet_storage::index::{Index, TableOptions};
 use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
 
+pub use self::blocking_log::BlockingLog;
 pub use self::dropped::Dropped;
 pub use self::inherit::{Bequest, Heir};
 use self::units::{Fault, Units};
@@ -45,7 +46,6 @@ use crate::ledger::{
     ProposalView, Rebirth,
 };
 use crate::level::legacy::{REBORN, TRACKED_HISTORIES};
-use crate::log::durable;
 use crate::rows;
 use crate::rows::replace_rows;
 use crate::topology_file;
@@ -65,6 +65,15 @@ pub struct Birth {
 }
 
 impl Birth {
+    /// Checks what the new cluster would refuse.
+    fn validate(&self) -> Result<(), BuildError> {
+        self.topology.validate().map_err(|error| BuildError::Input(format!("topology: {error}")))?;
+        if let Some(toml) = &self.access {
+            Table::parse(toml).map_err(|why| BuildError::Input(format!("access table: {why}")))?;
+        }
+        self.command(0, Vec::new()).map(drop)
+    }
+
     fn command(&self, group: u32, journals: Vec<(String, u32)>) -> Result<PreparedCommand, BuildError> {
         let access = self.access.clone().filter(|_| group == 0);
         let (cluster_id, topology) = (self.cluster_id, self.topology.agreed());
@@ -113,13 +122,29 @@ impl BuildError {
     }
 }
 
-/// A log whose threads end with it.
-struct OpenLog(SegmentLog);
+/// The empty stores of a node that is to be built.
+pub struct Medium {
+    /// The node's id in the new topology.
+    pub node_id: u64,
+    /// The number of its data directory.
+    pub incarnation: u64,
+    /// Its log. If that is stepped, the builder starts no thread.
+    pub log: BlockingLog,
+    /// Where its units go, and the tables of a checkpoint.
+    pub folder: Arc<dyn Folder>,
+    /// The limits of its units.
+    pub limits: Limits,
+    /// Its index. It must keep its tables in `folder` if a group begins with a checkpoint.
+    pub index: Arc<Index>,
+}
 
-impl Drop for OpenLog {
-    fn drop(&mut self) {
-        self.0.close();
-    }
+/// What a built node keeps beside its log, its units and its index.
+#[derive(Debug)]
+pub struct Reborn {
+    /// For the file EPOCH: the last index of each group.
+    pub floors: Vec<u64>,
+    /// For the file TOPOLOGY.
+    pub cluster: crate::ledger::Cluster,
 }
 
 /// A directory that is being built. Every call blocks.
@@ -135,9 +160,12 @@ pub struct Builder {
     dropped: Vec<Dropped>,
     heir: Heir,
     index: Arc<Index>,
-    log: OpenLog,
-    /// Last, because it locks the directory.
-    identity: Identity,
+    log: BlockingLog,
+    node_id: u64,
+    /// For messages.
+    dir: PathBuf,
+    /// Last, because it locks the directory. None: the caller keeps what [`Reborn`] has.
+    identity: Option<Identity>,
 }
 
 impl Builder {
@@ -146,14 +174,10 @@ impl Builder {
     /// # Errors
     /// See [`BuildError`].
     pub fn begin(dir: &Path, node: &str, birth: Birth, keys: &WrappingKeys) -> Result<Self, BuildError> {
+        birth.validate()?;
         let topology = &birth.topology;
-        topology.validate().map_err(|error| BuildError::Input(format!("topology: {error}")))?;
         let unknown = || BuildError::Input(format!("the topology has no node {node:?}"));
         let node_id = topology.node(node).ok_or_else(unknown)?.id;
-        if let Some(toml) = &birth.access {
-            Table::parse(toml).map_err(|why| BuildError::Input(format!("access table: {why}")))?;
-        }
-        birth.command(0, Vec::new())?;
         data_dir::prepare(dir).map_err(BuildError::input)?;
         if std::fs::read_dir(dir).map_err(|error| BuildError::disk(dir, error))?.next().is_some() {
             return Err(BuildError::Input(format!("{} is not empty", dir.display())));
@@ -161,41 +185,41 @@ impl Builder {
         let drawn =
             Drawn { incarnation: rand::random::<u64>() >> 1, store: StoreId(rand::random()), nonce: 1 };
         let identity = Identity::open_keyed(dir, &topology.cluster.name, node_id, node, drawn, keys)?;
-        Self::create(identity, birth).map_err(|why| BuildError::disk(dir, why))
+        let created = open_medium(&identity, topology).and_then(|medium| Self::create(medium, birth));
+        let mut builder = created.map_err(|why| BuildError::disk(dir, why))?;
+        (builder.dir, builder.identity) = (identity.dir().to_path_buf(), Some(identity));
+        Ok(builder)
     }
 
-    fn create(identity: Identity, birth: Birth) -> Result<Self, Fault> {
-        let (dir, key, store) = (identity.dir(), identity.key(), identity.noted().store);
-        let topology = &birth.topology;
-        let options = LogOptions {
-            segment_bytes: u64::from(topology.storage.segment_mib) << 20,
-            store: Some(store),
-            ..LogOptions::default()
-        };
-        // If this fails, the node's start fails to do it, too, and warns.
-        drop(data_dir::set_nocow(dir));
-        let disk = open_directory(&dir.join("log"), DiskChoice::Portable)?;
-        let log = OpenLog(SegmentLog::open_keyed(disk, options, key, &mut |_| Ok(()))?.0);
-        let folder = cipher::folder(DirFolder::new(dir), key);
-        let archive = Archive::open(folder.clone(), Limits::default(), &identity.incarnation().to_string())?;
+    /// Begins a node in stores that are no directory, such as those of a simulation.
+    ///
+    /// # Errors
+    /// See [`BuildError`].
+    pub fn on(medium: Medium, birth: Birth) -> Result<Self, BuildError> {
+        birth.validate()?;
+        Self::create(medium, birth).map_err(|why| BuildError::disk(Path::new("."), why))
+    }
+
+    fn create(medium: Medium, birth: Birth) -> Result<Self, Fault> {
+        let Medium { node_id, incarnation, log, folder, limits, index } = medium;
+        let archive = Archive::open(folder, limits, &incarnation.to_string())?;
         archive.claim(Cluster::named(&birth.cluster_id))?;
-        log.0.attach(archive.clone())?;
-        let index = Arc::new(Index::open_of_keyed(&dir.join("index"), store, key)?);
-        index.attach(folder, TableOptions::default());
+        log.log().attach(archive.clone())?;
         let ledger_of = |group| Ledger::new(group, Arc::new(SledKeys(index.clone())));
-        let ledgers: Vec<Ledger> = (0..topology.cluster.groups).map(ledger_of).collect();
-        let (resumed, heir) = (BTreeMap::new(), Heir(archive.clone()));
+        let ledgers: Vec<Ledger> = (0..birth.topology.cluster.groups).map(ledger_of).collect();
         Ok(Self {
-            units: Units::start(archive)?,
+            units: Units::start(archive.clone(), !log.is_stepped())?,
             birth,
             ledgers,
-            resumed,
+            resumed: BTreeMap::new(),
             has_target: false,
             dropped: Vec::new(),
-            heir,
+            heir: Heir(archive),
             index,
             log,
-            identity,
+            node_id,
+            dir: ".".into(),
+            identity: None,
         })
     }
 
@@ -223,8 +247,8 @@ impl Builder {
     pub fn resume(&mut self, group: u32, rows: &[u8]) -> Result<(), BuildError> {
         let missing = || BuildError::Input(format!("the topology has no group {group}"));
         let ledger = self.ledgers.get_mut(group as usize).ok_or_else(missing)?;
-        *ledger = load_checkpoint(&self.index, group, rows)
-            .map_err(|error| BuildError::disk(self.identity.dir(), error))?;
+        *ledger =
+            load_checkpoint(&self.index, group, rows).map_err(|error| BuildError::disk(&self.dir, error))?;
         self.resumed.extend(ledger.applied().map(|(_, index)| (group, index)));
         Ok(())
     }
@@ -234,7 +258,7 @@ impl Builder {
     /// # Errors
     /// See [`BuildError`].
     pub fn push(&mut self, group: u32, record: LogRecord) -> Result<(), BuildError> {
-        let dir = self.identity.dir();
+        let dir = &self.dir;
         let missing = || BuildError::Input(format!("the topology has no group {group}"));
         let ledger = self.ledgers.get_mut(group as usize).ok_or_else(missing)?;
         if self.resumed.get(&group).is_none_or(|covered| record.index > *covered) {
@@ -256,8 +280,8 @@ impl Builder {
     ///
     /// # Errors
     /// See [`BuildError`].
-    pub fn finish(mut self) -> Result<(), BuildError> {
-        let (dir, mut journals) = (self.identity.dir().to_path_buf(), unmapped(&self.ledgers));
+    pub fn finish(mut self) -> Result<Reborn, BuildError> {
+        let (dir, mut journals) = (self.dir.clone(), unmapped(&self.ledgers));
         if let Some(cluster) = self.ledgers.first().and_then(Ledger::cluster) {
             let (had, has) = (cluster.topology.groups, self.birth.topology.cluster.groups);
             if had != has {
@@ -285,32 +309,55 @@ impl Builder {
     }
 
     /// Writes each group's new records, its checkpoint, and the files that name the new cluster.
-    fn write(&mut self, ends: Vec<Vec<LogRecord>>) -> Result<(), Fault> {
-        let (log, identity) = (&self.log.0, &self.identity);
+    fn write(&mut self, ends: Vec<Vec<LogRecord>>) -> Result<Reborn, Fault> {
+        let (log, mut floors) = (&mut self.log, Vec::new());
         self.units.finish(log)?;
         for (ledger, records) in self.ledgers.iter_mut().zip(ends) {
             let [voters, .., rebirth] = &records[..] else { return Err("a group has no rebirth".into()) };
             let (group, last) = (ledger.group(), rebirth.point());
             let row = rows::membership_row(group, voters)?;
-            let vote = vote_after_loss(last.term, None, identity.node_id());
-            block_on(durable(|done| log.append(group, records, done)))?;
-            log.save_committed(group, last)?;
-            block_on(durable(|done| log.save_vote(group, vote, done)))?;
+            let vote = vote_after_loss(last.term, None, self.node_id);
+            log.write(|log, done| log.append(group, records, done))?;
+            log.log().save_committed(group, last)?;
+            log.write(|log, done| log.save_vote(group, vote, done))?;
             // The node merges what it has inherited while it serves.
             let is_resumed = self.resumed.contains_key(&group);
             (if is_resumed { checkpoint_unmerged } else { checkpoint_offline })(ledger, &self.index)?;
             self.index.commit(vec![row])?;
-            identity.raise_floor(group, last.index)?;
+            floors.push(last.index);
         }
         log.close();
-        log.failure().map_or(Ok(()), Err)?;
+        log.log().failure().map_or(Ok(()), Err)?;
         let cluster = self.ledgers.first().and_then(Ledger::cluster).ok_or("group 0 has no cluster")?;
-        topology_file::ensure_spoken(cluster.level)?;
-        topology_file::write(identity.dir(), &topology_file::at_running_level(cluster.clone()))?;
-        identity.learn_cluster_id(&hex(&cluster.id))?;
-        // With a start counted, the node notices a log that is lost before its first one.
-        Ok(identity.begin(log.durable_batch())?)
+        if let Some(identity) = &self.identity {
+            (0..).zip(&floors).try_for_each(|(group, floor)| identity.raise_floor(group, *floor))?;
+            topology_file::ensure_spoken(cluster.level)?;
+            topology_file::write(identity.dir(), &topology_file::at_running_level(cluster.clone()))?;
+            identity.learn_cluster_id(&hex(&cluster.id))?;
+            // With a start counted, the node notices a log that is lost before its first one.
+            identity.begin(log.log().durable_batch())?;
+        }
+        Ok(Reborn { floors, cluster: cluster.clone() })
     }
+}
+
+/// Makes the stores of a new directory.
+fn open_medium(identity: &Identity, topology: &Topology) -> Result<Medium, Fault> {
+    let (dir, key, store) = (identity.dir(), identity.key(), identity.noted().store);
+    let options = LogOptions {
+        segment_bytes: u64::from(topology.storage.segment_mib) << 20,
+        store: Some(store),
+        ..LogOptions::default()
+    };
+    // If this fails, the node's start fails to do it, too, and warns.
+    drop(data_dir::set_nocow(dir));
+    let disk = open_directory(&dir.join("log"), DiskChoice::Portable)?;
+    let log = BlockingLog::threaded(SegmentLog::open_keyed(disk, options, key, &mut |_| Ok(()))?.0);
+    let folder = cipher::folder(DirFolder::new(dir), key);
+    let index = Arc::new(Index::open_of_keyed(&dir.join("index"), store, key)?);
+    index.attach(folder.clone(), TableOptions::default());
+    let (node_id, incarnation) = (identity.node_id(), identity.incarnation());
+    Ok(Medium { node_id, incarnation, log, folder, limits: Limits::default(), index })
 }
 
 /// Makes a checkpoint's rows those of a group, and opens its state. The index' folder has its tables.

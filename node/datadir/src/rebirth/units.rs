@@ -1,4 +1,4 @@
-//! Turns a stream of records into a node's archive, on a thread of its own. What follows a group's last unit goes into the log.
+//! Turns a stream of records into a node's archive. What follows a group's last unit goes into the log.
 //!
 //! Invariants: units end by the rule of every archiver, so a node that replays the log gets the same ids; a unit is synced and read
 //! back before it is taken; only a few portions of records are in memory.
@@ -10,15 +10,14 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
-use futures::executor::block_on;
+use tercet_storage::LogRecord;
 use tercet_storage::archive::{
     Archive, ArchiveError, Codec, DIR, Head, InFolder, Start, UnitBuilder, UnitId, verify_unit,
 };
 use tercet_storage::folder::Writer;
-use tercet_storage::{LogRecord, SegmentLog};
 
+use super::blocking_log::BlockingLog;
 use crate::codec::CUTS;
-use crate::log::durable;
 
 /// Records are handed on when they have so many bytes, or are so many.
 const PORTION_BYTES: usize = 1 << 20;
@@ -37,16 +36,27 @@ type OpenUnit = UnitBuilder<Box<dyn Writer>>;
 pub(super) struct Units {
     portion: Portion,
     portion_bytes: usize,
-    thread: Option<(SyncSender<Portion>, Thread)>,
+    worker: Option<Worker>,
+}
+
+/// Where the units are written.
+enum Worker {
+    Thread(SyncSender<Portion>, Thread),
+    Caller(Cutter),
 }
 
 impl Units {
     /// The archive is empty, and is claimed for the new cluster.
-    pub(super) fn start(archive: Arc<Archive>) -> Result<Self, Fault> {
-        let (send, portions) = sync_channel(QUEUE_PORTIONS);
+    pub(super) fn start(archive: Arc<Archive>, has_thread: bool) -> Result<Self, Fault> {
         let cutter = Cutter { archive, open: BTreeMap::new() };
-        let thread = std::thread::Builder::new().name("units".into()).spawn(move || cutter.run(&portions))?;
-        Ok(Self { portion: Vec::new(), portion_bytes: 0, thread: Some((send, thread)) })
+        let worker = if has_thread {
+            let (send, portions) = sync_channel(QUEUE_PORTIONS);
+            let thread = std::thread::Builder::new().name("units".into());
+            Worker::Thread(send, thread.spawn(move || cutter.run(&portions))?)
+        } else {
+            Worker::Caller(cutter)
+        };
+        Ok(Self { portion: Vec::new(), portion_bytes: 0, worker: Some(worker) })
     }
 
     /// Takes a group's next record.
@@ -60,24 +70,34 @@ impl Units {
     fn hand_on(&mut self) -> Result<(), Fault> {
         let portion = std::mem::take(&mut self.portion);
         self.portion_bytes = 0;
-        let is_taken = self.thread.as_ref().is_some_and(|(send, _)| send.send(portion).is_ok());
+        let is_taken = match &mut self.worker {
+            Some(Worker::Caller(cutter)) => {
+                return portion.iter().try_for_each(|(group, record)| cutter.push(*group, record));
+            }
+            Some(Worker::Thread(send, _)) => send.send(portion).is_ok(),
+            None => false,
+        };
         // The thread ends early only with an error.
         if is_taken { Ok(()) } else { self.join().map(drop) }
     }
 
     fn join(&mut self) -> Result<Cutter, Fault> {
-        let (send, thread) = self.thread.take().ok_or("an earlier unit could not be written")?;
-        drop(send);
-        thread.join().map_err(|_| "the thread that writes units has panicked")?
+        match self.worker.take().ok_or("an earlier unit could not be written")? {
+            Worker::Caller(cutter) => Ok(cutter),
+            Worker::Thread(send, thread) => {
+                drop(send);
+                thread.join().map_err(|_| "the thread that writes units has panicked")?
+            }
+        }
     }
 
     /// Lets the empty log go on from each group's last unit, with the records that follow it.
-    pub(super) fn finish(&mut self, log: &SegmentLog) -> Result<(), Fault> {
+    pub(super) fn finish(&mut self, log: &mut BlockingLog) -> Result<(), Fault> {
         self.hand_on()?;
         let Cutter { archive, open } = self.join()?;
         for group in archive.groups() {
             let end = archive.end(group).ok_or("a unit has no end")?;
-            block_on(durable(|done| log.purge(group, end, done)))?;
+            log.write(|log, done| log.purge(group, end, done))?;
         }
         for (group, unit) in open {
             let (file, head) = close(&archive, group, unit)?;
@@ -87,7 +107,7 @@ impl Units {
                 bytes += read.iter().map(|record| record.payload.len()).sum::<usize>();
                 records.extend(read);
                 if bytes >= PORTION_BYTES || block.last == head.last {
-                    block_on(durable(|done| log.append(group, std::mem::take(&mut records), done)))?;
+                    log.write(|log, done| log.append(group, std::mem::take(&mut records), done))?;
                     bytes = 0;
                 }
             }
@@ -103,7 +123,7 @@ impl Drop for Units {
     }
 }
 
-/// The state of the thread.
+/// Writes the units.
 struct Cutter {
     archive: Arc<Archive>,
     /// The units whose ends have not come yet.

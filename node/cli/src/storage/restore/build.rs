@@ -112,5 +112,5 @@ pub(super) fn build(
             return differs(format!("the plan's chain hash for journal {}", journal.name));
         }
     }
-    Ok(builder.finish()?)
+    Ok(builder.finish().map(drop)?)
 }
