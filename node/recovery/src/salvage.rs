@@ -5,6 +5,7 @@
 //! | `order`, `output` | what a salvage is told, and what it tells |
 //! | `selection` | names entries by their seqs or their file |
 //! | `sources`, `forks`, `parting` | sort the logs by epoch and branch, replay them, and find where the cluster parts from them |
+//! | `backup` | finds a backup's abandoned epochs, and makes a log of each |
 //! | `coverage` | says whether the logs can lack entries, and what that verdict rests on |
 //! | `changes` | compares lost changes of settings with the cluster |
 //! | `present` | looks the lost entries up in the cluster |
@@ -20,6 +21,7 @@
 //!
 //! Invariants: no source is changed; a list appends nothing; an entry that was recorded as refused is listed only if it is booked now.
 
+pub mod backup;
 mod book;
 mod changes;
 mod close;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tercet_base::durable::{self, Access};
+use tercet_recovery::restore::ScratchIndex;
 use tercet_storage::cipher::{self, Key};
 use tercet_storage::files;
 use tercet_storage::folder::DirFolder;
@@ -70,24 +71,14 @@ impl Drop for ScratchDir {
     }
 }
 
-/// An empty index with tables, so that the memory of a ledger does not grow with its history.
-pub(crate) struct Scratch {
-    pub(crate) index: Arc<Index>,
-    /// Last, so that the index is closed first.
-    _dir: ScratchDir,
-}
-
-impl Scratch {
-    /// Makes it in a [`ScratchDir`].
-    pub(crate) fn new(parent: Option<&Path>, read: &[PathBuf]) -> Result<Self, Failure> {
-        let dir = ScratchDir::new(parent, read)?;
-        let failed =
-            |error: &dyn std::fmt::Display| Failure::failed(format!("{}: {error}", dir.path.display()));
-        let key = Key::generate().map_err(|error| failed(&error))?;
-        let index = Index::open_keyed(&dir.path.join("index"), Some(&key)).map_err(|error| failed(&error))?;
-        index.attach(cipher::folder(DirFolder::new(&dir.path), Some(&key)), TableOptions::default());
-        Ok(Self { index: Arc::new(index), _dir: dir })
-    }
+/// Makes an empty index in a [`ScratchDir`].
+pub(crate) fn scratch_index(parent: Option<&Path>, read: &[PathBuf]) -> Result<ScratchIndex, Failure> {
+    let dir = ScratchDir::new(parent, read)?;
+    let failed = |error: &dyn std::fmt::Display| Failure::failed(format!("{}: {error}", dir.path.display()));
+    let key = Key::generate().map_err(|error| failed(&error))?;
+    let index = Index::open_keyed(&dir.path.join("index"), Some(&key)).map_err(|error| failed(&error))?;
+    index.attach(cipher::folder(DirFolder::new(&dir.path), Some(&key)), TableOptions::default());
+    Ok(ScratchIndex { index: Arc::new(index), files: Box::new(dir) })
 }
 
 #[cfg(test)]
@@ -102,8 +93,8 @@ mod tests {
         let (disk, parent) = (dir.path().join("a1"), dir.path().join("large/scratch"));
         fs::create_dir(&disk).expect("a directory");
         let read = [disk.clone()];
-        assert!(Scratch::new(Some(&disk.join("new")), &read).is_err());
-        drop(Scratch::new(Some(&parent), &read).expect("a directory"));
+        assert!(scratch_index(Some(&disk.join("new")), &read).is_err());
+        drop(scratch_index(Some(&parent), &read).expect("a directory"));
         assert_eq!([disk, parent].map(|dir| fs::read_dir(dir).expect("there").count()), [0, 0]);
     }
 

@@ -2,10 +2,9 @@
 //!
 //! Invariants: nothing is changed; a directory needs no key for this, but its end may lack digests without one.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use tercet_backup::{BackupError, ClusterId, EpochName, Point, Repository, Settings, Store};
+use tercet_backup::{Settings, Store};
 use tercet_datadir::ends;
 use tercet_datadir::identity::{self, Resting, key};
 use tercet_datadir::incoming::READY;
@@ -13,16 +12,16 @@ use tercet_datadir::salvage::OldLog;
 use tercet_ledger::epoch::{Epoch, Standing};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
-use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, owner_of};
+use tercet_recovery::abandoned::{Abandoned, AtHand, owner_of};
+use tercet_recovery::salvage::backup::{self, BackedUp};
 use tercet_storage::cipher::{self, WrappingKeys};
 use tercet_storage::disk::open_read_only;
 use tercet_storage::folder::DirFolder;
-use tercet_storage::{ClosedLog, LogError, LogPoint};
+use tercet_storage::{ClosedLog, LogError};
 
 use super::folders::{Found, Unread, search};
 use crate::common::connect::present_epoch;
 use crate::common::exit::Failure;
-use crate::common::output::hex;
 use crate::common::store_args::blocking;
 
 fn old_log(node: &Resting, read: Result<Option<ClosedLog>, LogError>) -> Result<OldLog, String> {
@@ -115,13 +114,6 @@ pub(super) async fn unread_in(
     Ok(all_unread)
 }
 
-/// What the backup holds of one abandoned epoch.
-pub(super) struct BackedUp {
-    pub(super) repository: Repository,
-    pub(super) point: Point,
-    pub(super) found: AtHand,
-}
-
 /// The epochs in these stores whose histories are `wanted`.
 pub(super) async fn backed_up(
     urls: &[String],
@@ -130,75 +122,14 @@ pub(super) async fn backed_up(
     wanted: &dyn Fn(usize) -> bool,
 ) -> Result<Vec<BackedUp>, Failure> {
     let owners: Vec<usize> = (0..all.len()).filter(|owner| wanted(*owner)).collect();
-    let clusters: BTreeSet<[u8; 16]> = owners.iter().map(|owner| all[*owner].record.cluster_id).collect();
+    if owners.is_empty() {
+        return Ok(Vec::new());
+    }
     let (urls, keys, all) = (urls.to_vec(), keys.clone(), all.to_vec());
     blocking(move || {
-        let mut found = Vec::new();
-        for cluster in clusters {
-            let Some(repository) = open(&urls, &keys, ClusterId(cluster))? else { continue };
-            for name in repository.known_epochs()? {
-                let epoch = Epoch { number: name.number, id: name.id };
-                let Some(owner) =
-                    owner_of(&all, &hex(&cluster), epoch).filter(|owner| owners.contains(owner))
-                else {
-                    continue;
-                };
-                let point = last_point(&repository, name)?;
-                let groups = point.numbered().map(|(group, _)| last_record(&repository, &point, group));
-                let end = v1::OldEnd {
-                    node: BACKUP.to_owned(),
-                    groups: groups.collect::<Result<_, _>>()?,
-                    ..ends::in_epoch(cluster, epoch)
-                };
-                found.push(BackedUp { repository: repository.clone(), point, found: AtHand { owner, end } });
-            }
-        }
-        Ok(found)
+        let stores = urls.iter().map(|url| Store::open(url, &Settings::default()));
+        let stores = stores.collect::<Result<Vec<_>, _>>()?;
+        Ok(backup::backed_up(&stores, &keys, &all, &|owner| owners.contains(&owner))?)
     })
     .await
-}
-
-/// The last record of a group of a point. A damaged one has no digest.
-fn last_record(
-    repository: &Repository,
-    point: &Point,
-    group: u32,
-) -> Result<v1::old_end::Record, BackupError> {
-    let LogPoint { term, index } = point.groups[group as usize].last;
-    match repository.records(point, group, index..=index).next() {
-        None | Some(Err(BackupError::Damaged(_))) => {
-            Ok(v1::old_end::Record { term, index, ..Default::default() })
-        }
-        Some(read) => read.map(ends::of_record),
-    }
-}
-
-/// Opens the stores that hold a backup of this cluster as one. None: no store does. It blocks.
-///
-/// # Errors
-/// A store holds no backup at all, or no key opens the cluster's.
-fn open(urls: &[String], keys: &WrappingKeys, cluster: ClusterId) -> Result<Option<Repository>, Failure> {
-    let mut stores = Vec::new();
-    for url in urls {
-        let store = Store::open(url, &Settings::default())?;
-        // Credentials need not allow this listing.
-        let clusters = store.clusters().unwrap_or_default();
-        stores.extend((clusters.is_empty() || clusters.contains(&cluster)).then_some(store));
-    }
-    Ok((!stores.is_empty()).then(|| Repository::combine(&stores, cluster, keys)).transpose()?)
-}
-
-/// The epoch's newest point, or one that is rebuilt if the objects reach further: the city may have fallen within a round.
-fn last_point(repository: &Repository, epoch: EpochName) -> Result<Point, Failure> {
-    let Some(mut point) = repository.newest_good_point(epoch)?.0 else {
-        return Ok(repository.rebuild_point(epoch)?);
-    };
-    if repository.records_beyond(&point)? > 0 {
-        for (own, rebuilt) in point.groups.iter_mut().zip(repository.rebuild_point(epoch)?.groups) {
-            if rebuilt.last.index > own.last.index {
-                *own = rebuilt;
-            }
-        }
-    }
-    Ok(point)
 }

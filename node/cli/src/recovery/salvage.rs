@@ -3,7 +3,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `given` | chooses and opens the sources that the operator has named |
-//! | `disks`, `backup` | open old data directories, and read a backup as one more old log |
+//! | `disks` | opens old data directories |
 //! | `nodes` | copies old directories from the nodes that have them |
 //! | `opened` | the open sources, with their checkpoints and temporary files |
 //! | `printer`, `differences`, `summary` | print lines, verdicts, conflicts and sums |
@@ -13,7 +13,6 @@
 //!
 //! Invariants: no directory is changed; nothing is appended without `--book`.
 
-mod backup;
 mod differences;
 mod disks;
 mod given;
@@ -26,6 +25,7 @@ mod summary;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tercet_backup::ClusterId;
 use tercet_clearing::import::Contents;
 use tercet_proto::client::Client;
 use tercet_proto::v1::Consistency;
@@ -130,7 +130,7 @@ pub(crate) struct SalvageArgs {
 /// The certificate is not that of the cluster at the endpoint; a directory is in use, or of another cluster or epoch. Exit code 6 if
 /// something needs a decision, or may be missing.
 pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
-    let urls = args.dirs.extract_if(.., |dir| data_dirs_in(dir).is_empty() && backup::is_backup(dir));
+    let urls = args.dirs.extract_if(.., |dir| data_dirs_in(dir).is_empty() && is_backup(dir));
     args.from.extend(urls.map(|url| url.to_string_lossy().into_owned()));
     let mut keys = args.keys.load();
     let single: Vec<PathBuf> = args.dirs.iter().filter(|dir| data_dirs_in(dir).is_empty()).cloned().collect();
@@ -202,6 +202,14 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
         notice("nothing is left to salvage; --history ID reads a closed history again");
     }
     Ok(())
+}
+
+/// Whether a source that was given among the directories is a backup's URL.
+fn is_backup(path: &Path) -> bool {
+    let is_cluster =
+        |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().parse::<ClusterId>().is_ok();
+    path.to_string_lossy().contains("://")
+        || (!path.join("log").exists() && path.read_dir().is_ok_and(|all| all.flatten().any(is_cluster)))
 }
 
 async fn list(

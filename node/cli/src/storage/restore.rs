@@ -1,73 +1,61 @@
-//! `tercet restore`: makes a new cluster from a backup and one of its keys.
+//! `tercet restore`: makes a new cluster from a backup and one of its keys. [`tercet_recovery::restore`] does the work.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `target`, `successor`, `choose` | what people ask for: how far, into which cluster, from which point |
-//! | `sources`, `rescue` | combine stores, rebuild a point, and stop before a gap |
-//! | `planner`, `survey`, `dropped` | replay the point, and find the cut and what lies behind it |
-//! | `plan`, `describe` | the plan as a file, and in words |
-//! | `build`, `inherit`, `place` | build a node's directory aside from checkpoints and records, and rename it |
-//! | `encryption` | refuses a plain directory for a cluster that was encrypted |
+//! | `target`, `sources` | read what people ask for, and combine stores |
+//! | `plan_file`, `describe` | the plan as a file, and in words |
+//! | `failure` | exit codes and advice |
+//! | `place` | builds a node's directory aside, and renames it |
 //! | `recheck` | reads a directory that was built before |
 //! | `drill`, `chains` | rehearse all that, and verify the result |
 //! | `loss`, `fork` | compare that result with the running cluster |
 //!
-//! Invariants: the backup is only read; a plan and a run ask no node; nothing is written before the key has opened the backup; less than
-//! the newest point is restored only if people say so.
+//! Invariants: the backup is only read; a plan and a run ask no node; nothing is written before the key has opened the backup.
 
-mod build;
 mod chains;
-mod choose;
 mod describe;
 mod drill;
-mod dropped;
-mod encryption;
+mod failure;
 mod fork;
-mod inherit;
 mod loss;
 mod place;
-mod plan;
-mod planner;
+mod plan_file;
 mod recheck;
-mod rescue;
 mod sources;
-mod successor;
-mod survey;
 mod target;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tercet_backup::{PointName, Repository, Store};
+use tercet_backup::{ClusterId, PointName, Repository, Store};
+use tercet_base::input;
 use tercet_clearing::Notice;
 use tercet_clearing::overrides::Doubt;
 use tercet_datadir::identity::{Resting, key};
-use tercet_proto::topology::Topology;
+use tercet_datadir::rebirth::Builder;
+use tercet_ledger::access::Table;
+use tercet_proto::topology::{Topology, TopologyError};
+use tercet_recovery::restore::lineage::Lineage;
+use tercet_recovery::restore::plan::{Plan, field};
+use tercet_recovery::restore::{
+    EpochChoice, OldUnits, Reading, Request, Successor, Target, Through, build, choose, grown_until,
+    point_to_run, was_encrypted,
+};
 use tercet_storage::cipher::WrappingKeys;
 
-use self::inherit::OldUnits;
 use self::place::Place;
-use self::plan::Plan;
-use self::planner::Planner;
 use self::recheck::Recheck;
-use self::rescue::{Rescue, Rescued};
 use self::sources::Sources;
-use self::successor::Successor;
-use self::target::{Target, Through, parse_through};
+use self::target::{parse_epoch, parse_through};
 use crate::common::anyway::AnywayArgs;
 use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
+use crate::common::machine::Machine;
 use crate::common::moments::parse_time;
 use crate::common::output::{counted, notify, print, printable, utc};
 use crate::common::store_args::blocking;
-use crate::storage::lineage::Lineage;
-use crate::storage::resume::Reading;
-
-/// The note of a plan whose recovery target nobody has chosen. Stored plans are recognised by this text.
-const CUT_BY_DAMAGE: &str =
-    "Only damage limits this restore. `tercet salvage` can bring back later entries from old disks.";
 
 /// `tercet restore`
 #[derive(Debug, Subcommand)]
@@ -109,8 +97,8 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "JOURNAL:SEQ", value_parser = parse_through)]
     through: Option<Through>,
     /// The history to restore, as NUMBER or NUMBER-ID [default: the highest]
-    #[arg(long, value_name = "EPOCH")]
-    epoch: Option<choose::Epoch>,
+    #[arg(long, value_name = "EPOCH", value_parser = parse_epoch)]
+    epoch: Option<EpochChoice>,
     /// An older point to restore from, as points/EPOCH/TIME, if the newest is damaged
     #[arg(long, value_name = "POINT", conflicts_with = "epoch")]
     point: Option<PointName>,
@@ -204,70 +192,61 @@ pub(crate) async fn restore(command: RestoreCommand) -> Result<(), Failure> {
     }
 }
 
+/// Reads and checks the files of the new cluster.
+fn load_successor(topology: &Path, access: Option<&Path>) -> Result<Successor, Failure> {
+    let text = input::read_text(topology, input::SMALL)
+        .map_err(|source| TopologyError::Read { path: topology.into(), source })?;
+    let table = |path: &Path| {
+        let text = input::read_text(path, input::SMALL).map_err(|error| Failure::unreadable(path, &error))?;
+        Table::parse(&text).map_err(|why| Failure::input(format!("--access: {}: {why}", path.display())))?;
+        Ok::<_, Failure>(text)
+    };
+    Ok(Successor { topology: Topology::parse(&text)?, text, access: access.map(table).transpose()? })
+}
+
 fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
-    let successor = Successor::load(&args.topology, args.access.as_deref())?;
-    plan::ensure_place(&args.out)?;
+    let successor = load_successor(&args.topology, args.access.as_deref())?;
+    plan_file::ensure_place(&args.out)?;
     let target =
         args.until.map(Target::Until).or(args.through.clone().map(Target::Through)).unwrap_or(Target::End);
     let keys = args.keys.load();
     let repository = args.store.combined(&keys)?;
-    let (store, scratch) = (args.store.store()?, args.scratch.as_deref());
+    let (store, host) = (args.store.store()?, &Machine::new(args.scratch.as_deref()));
     let reading = match (args.replay, args.partial, args.quick) {
         (true, ..) => Reading::Replay,
         (_, true, _) => Reading::Partial,
         (.., true) => Reading::Quick,
         _ => Reading::Whole,
     };
-    let (rebuilds, is_partial, until_us) = (args.rebuild, args.partial, args.until);
-    let rescue = Rescue { repository: &repository, scratch, rebuilds, is_partial, reading, until_us };
-    let rescued = (args.rebuild || args.partial).then(|| rescue.run(args.point, args.epoch)).transpose()?;
-    let named = rescued.as_ref().map(|rescued| rescued.point.name).or(args.point);
-    let name = named.map_or_else(|| choose::newest(&repository, args.epoch), Ok)?;
-    let (point, gaps, mut notes) = match rescued {
-        Some(Rescued { point, gaps, notes }) => (Ok(point), gaps, notes),
-        None => (repository.point(name), Vec::new(), Vec::new()),
+    let request = Request {
+        cluster_id: ClusterId(rand::random()),
+        target,
+        epoch: args.epoch,
+        point: args.point,
+        rebuilds: args.rebuild,
+        is_partial: args.partial,
+        reading,
     };
-    let gap_us = gaps.iter().map(|(_, at_us)| name.time_us.min(*at_us)).min();
-    let target =
-        gap_us.map_or(target, |gap_us| Target::Until(args.until.map_or(gap_us, |us| us.min(gap_us))));
-    let superseded = Lineage::read(&store, &keys).warning(repository.cluster());
-    if let Some(why) = &superseded {
-        stop_unless(&args.anyway.given()?, Doubt::OtherHistory, Exit::Refused, why)?;
+    let mut chosen = choose(host, &repository, &request)?;
+    if let Some(why) = Lineage::read(host, &store, &keys).warning(repository.cluster()) {
+        stop_unless(&args.anyway.given()?, Doubt::OtherHistory, Exit::Refused, &why)?;
+        chosen.accepted_doubt = Some(why);
     }
-    let planned = point.map_err(Failure::from).and_then(|point| {
-        Planner::new(store.url(), (&repository, &point), &successor, (scratch, reading)).plan(&target)
-    });
-    let mut plan = planned.map_err(|failure| choose::with_advice(&repository, name, failure))?;
-    plan.notes.extend(superseded);
-    if gap_us.is_some() && args.until.is_none() && args.through.is_none() {
-        plan.notes.push(CUT_BY_DAMAGE.to_owned());
-    }
-    if gaps.iter().any(|(group, _)| *group == 0) && plan.access.is_some() && successor.access.is_none() {
-        return Err(Failure::input(
-            "damage hides whether the original's access table was changed after the cut: name the new cluster's access table with --access FILE",
-        ));
-    }
-    let unsaid = |damage: &tercet_backup::Damage| {
-        plan.notes.iter().chain(&notes).all(|note| !note.contains(&damage.object))
-    };
-    let bypassed: Vec<_> = repository.bypassed().into_iter().filter(unsaid).collect();
-    notes.extend(bypassed.iter().map(|damage| format!("{damage}; its records were read elsewhere.")));
-    notes.iter().for_each(|note| notify(Notice::PlanDetail, &printable(note)));
-    plan.notes.extend(notes);
+    let mut plan = chosen.plan(host, &repository, store.url(), &successor)?;
     if let [_, _, ..] = &args.store.urls[..] {
         plan.notes.push(format!(
             "Give `tercet restore run` the same stores: --from {}",
             args.store.urls.join(" --from ")
         ));
     }
-    plan.save(&args.out)?;
+    plan_file::save(&plan, &args.out)?;
     successor.topology.warnings().iter().for_each(|warning| notify(Notice::Unreachable, warning));
     if args.json {
         plan.through
             .iter()
             .filter_map(describe::overshoot)
             .for_each(|warning| notify(Notice::PlanDetail, &warning));
-        return print(&plan.to_value()?.to_string());
+        return print(&plan_file::to_value(&plan)?.to_string());
     }
     let voters: Vec<&str> = successor.topology.voters().map(|node| node.name.as_str()).collect();
     print(&format!(
@@ -280,7 +259,7 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
 }
 
 fn run(args: &RunArgs) -> Result<(), Failure> {
-    let (plan, dir) = (Plan::load(&args.plan)?, &args.data_dir);
+    let (plan, dir) = (plan_file::load(&args.plan)?, &args.data_dir);
     let topology = Topology::parse(&plan.topology)?;
     if topology.node(&args.node).is_none() {
         let names: Vec<&str> = topology.nodes.iter().map(|node| node.name.as_str()).collect();
@@ -296,7 +275,7 @@ fn run(args: &RunArgs) -> Result<(), Failure> {
         place::ensure_empty(dir)?;
     }
     let urls = if args.from.is_empty() { vec![plan.backup.url.clone()] } else { args.from.clone() };
-    let cluster = Some(build::field(&plan.backup.cluster_id)?);
+    let cluster = Some(field(&plan.backup.cluster_id)?);
     let sources = Sources { urls, cluster, instance_credentials: args.instance_credentials };
     let (store, repository) = (sources.store()?, sources.combined(&args.keys.load())?);
     let is_new = !place::has_node(dir) && build_anew(args, &plan, (&store, &repository), &node_keys)?;
@@ -348,20 +327,26 @@ fn build_anew(
             id = plan.cluster_id
         )));
     }
-    let point = rescue::point_to_run(repository, plan)?;
+    let point = point_to_run(repository, plan)?;
     ensure_not_grown(args, repository, plan)?;
     place::tidy(dir)?;
     if place::has_node(dir) {
         return Ok(false);
     }
-    if node_keys.is_empty() && !args.unencrypted {
-        encryption::ensure_was_plain((repository, &point), args.scratch.as_deref())?;
+    let host = &Machine::new(args.scratch.as_deref());
+    if node_keys.is_empty() && !args.unencrypted && was_encrypted(host, repository, &point)? {
+        return Err(Failure::new(
+            Exit::Directory,
+            "the backup's cluster had encrypted nodes, and this directory would hold its entries in plain text: give a key with \
+             --node-key-file or --node-key-command, or confirm with --unencrypted; nothing was written",
+        ));
     }
     // The library that makes the index' files sets no modes.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     let place = Place::take(dir)?;
     let old = if args.offload { OldUnits::Offloaded } else { OldUnits::Copied };
-    build::build((repository, &point), plan, (&args.node, &place.building()), (&node_keys, old))?;
+    let builder = Builder::begin(&place.building(), &args.node, plan.birth()?, &node_keys)?;
+    build(host, repository, &point, plan, builder, old)?;
     if args.offload && plan.checkpoints.is_empty() {
         notify(
             Notice::RestoreDetail,
@@ -382,18 +367,14 @@ fn build_anew(
 
 /// A plan to the end is meant to lose nothing that the backup holds.
 fn ensure_not_grown(args: &RunArgs, repository: &Repository, plan: &Plan) -> Result<(), Failure> {
-    let epoch = build::field::<PointName>(&plan.backup.point)?.epoch;
-    let Some(newest) = repository.newest_good_point(epoch)?.0.filter(|_| plan.until.is_none()) else {
-        return Ok(());
-    };
-    if newest.groups.iter().zip(&plan.groups).any(|(held, cut)| held.last.index > cut.last_index) {
+    if let Some(newest_us) = grown_until(repository, plan)? {
         let why = format!(
             "the backup has grown beyond the plan's point of {}, up to {}, and only what the plan says is restored",
             plan.backup.time,
-            utc(newest.time_us())
+            utc(newest_us)
         );
         // Whoever has made the plan from an older point has chosen that.
-        if parse_time(&plan.made_at).is_ok_and(|made_us| newest.time_us() < made_us) {
+        if parse_time(&plan.made_at).is_ok_and(|made_us| newest_us < made_us) {
             notify(Notice::PlanDetail, &why);
         } else {
             let why =

@@ -7,16 +7,18 @@ use std::path::{Path, PathBuf};
 use tercet_backup::{Backups, ClusterId};
 use tercet_proto::client::Client;
 use tercet_recovery::abandoned::Abandoned;
+use tercet_recovery::salvage::backup::{self, BackedUp};
 use tercet_recovery::salvage::{Order, Salvage};
 use tercet_storage::cipher::WrappingKeys;
 
+use super::disks;
 use super::opened::Opened;
-use super::{backup, disks};
 use crate::common::exit::Failure;
+use crate::common::machine::Machine;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::notice;
+use crate::common::output::{counted, notice};
 use crate::common::store_args::blocking;
-use crate::recovery::ends::{self, BackedUp};
+use crate::recovery::ends;
 
 pub(in crate::recovery) struct Given<'a> {
     /// Old data directories, or folders that hold them.
@@ -89,8 +91,16 @@ impl<'a> Given<'a> {
         for epoch in backed_up {
             let scratch = self.scratch.map(Path::to_path_buf);
             let folders = self.folders.to_vec();
-            let (copied, source) =
-                blocking(move || backup::copy(epoch, (scratch.as_deref(), &folders))).await?;
+            let (copied, source) = blocking(move || {
+                backup::copy(&Machine { scratch: scratch.as_deref(), read: &folders }, epoch)
+            })
+            .await?;
+            notice(&format!(
+                "the backup of cluster {}: {} of epoch {}; what was acknowledged after its last round is only on the old disks",
+                copied.cluster(),
+                counted(copied.records, "record", "records"),
+                source.end.epoch
+            ));
             sources.push(source);
             opened.backups.push(copied);
         }

@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tercet_recovery::error::Error;
+use tercet_recovery::restore::ScratchIndex;
+use tercet_recovery::salvage::backup::Copied;
 use tercet_recovery::salvage::{Resumed, Sources};
 use tercet_storage::index::Index;
 
-use super::backup::Copied;
 use super::disks::Disk;
+use crate::common::exit::Failure;
+use crate::common::machine::Machine;
 use crate::common::output::{notice, printable};
-use crate::common::scratch::{Scratch, ScratchDir};
+use crate::common::scratch::{ScratchDir, scratch_index};
 
 /// Sources are numbered through the disks, and then through the backups.
 pub(super) struct Opened<'a> {
@@ -39,7 +42,7 @@ impl<'a> Opened<'a> {
         }
     }
 
-    fn keep(&self, scratch: Scratch) -> Arc<Index> {
+    fn keep(&self, scratch: ScratchIndex) -> Arc<Index> {
         let index = scratch.index.clone();
         self.temporary.borrow_mut().push(Box::new(scratch));
         index
@@ -48,7 +51,7 @@ impl<'a> Opened<'a> {
 
 impl Sources for Opened<'_> {
     fn scratch(&self) -> Result<Arc<Index>, Error> {
-        Ok(self.keep(Scratch::new(self.parent, &self.read).map_err(Error::other)?))
+        Ok(self.keep(scratch_index(self.parent, &self.read).map_err(Error::other)?))
     }
 
     fn checkpoint(
@@ -58,7 +61,10 @@ impl Sources for Opened<'_> {
         range: &RangeInclusive<u64>,
     ) -> Result<Option<Resumed>, Error> {
         let Some(disk) = self.disks.get(source) else {
-            let found = self.backups[source - self.disks.len()].checkpoint(group, range, self.parent);
+            let damaged = |error| notice(&printable(&Failure::from(error).message));
+            let backup = &self.backups[source - self.disks.len()];
+            let found =
+                backup.checkpoint(&Machine::new(self.parent), group, range, &damaged).map_err(Failure::from);
             return Ok(found.map_err(Error::other)?.map(|(ledger, scratch)| (ledger, self.keep(scratch))));
         };
         let dir = ScratchDir::new(self.parent, &self.read).map_err(Error::other)?;

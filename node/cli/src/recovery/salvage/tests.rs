@@ -24,7 +24,7 @@ use super::summary::in_words;
 use super::*;
 use crate::common::output::hex;
 use crate::common::sample::sample_entries;
-use crate::common::scratch::Scratch;
+use crate::common::scratch::scratch_index;
 
 const CLUSTER: [u8; 16] = [7; 16];
 
@@ -137,7 +137,7 @@ fn open(dirs: &[PathBuf], record: &Record) -> Result<Vec<OldLog>, Failure> {
 }
 
 fn found_after(record: &Record, dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
-    let scratch = Scratch::new(None, &[]).expect("a directory");
+    let scratch = scratch_index(None, &[]).expect("a directory");
     let disks = open(dirs, record).expect("readable");
     let places = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")];
     let places = places.map(|(id, zone)| Voter::new(id, zone, if zone == "c" { "west" } else { "east" }));

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use tercet_backup::{CheckpointName, Point, Repository};
 use tercet_datadir::keys::SledKeys;
 use tercet_ledger::ledger::Ledger;
+use tercet_recovery::restore::RestoreError;
+use tercet_recovery::restore::borrower::Borrower;
+use tercet_recovery::restore::replay::{Replay, read_ahead};
 use tercet_storage::table::TableId;
 
-use crate::common::exit::{Exit, Failure};
-use crate::storage::replay::{Replay, read_ahead};
-use crate::storage::resume::Borrower;
+use crate::common::exit::Failure;
+use crate::common::machine::Machine;
 
 /// What a point holds, the cluster's own journals included.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,7 +31,7 @@ fn compare(
     name: CheckpointName,
     replay: &mut Replay,
     checked: &mut Vec<TableId>,
-) -> Result<(), Failure> {
+) -> Result<(), RestoreError> {
     let (_, stored) = borrower.open(name)?;
     for table in stored.tables().list().iter().filter(|table| !checked.contains(&table.info().id)) {
         let mut check = table.check();
@@ -38,8 +40,7 @@ fn compare(
     *checked = stored.tables().list().iter().map(|table| table.info().id).collect();
     let replayed = Ledger::restore(name.group, Arc::new(SledKeys(replay.checkpoint()?.clone())));
     let replayed = replayed.and_then(|ledger| ledger.summed_digest());
-    let replayed = replayed
-        .map_err(|error| Failure::failed(format!("the scratch directory (see --scratch): {error}")))?;
+    let replayed = replayed.map_err(|error| RestoreError::Scratch(error.into()))?;
     if stored.summed_digest().map_err(|error| borrower.blame(name, &error))? != replayed {
         return Err(
             borrower.blame(name, &"its state is not the one that the records give; delete this object")
@@ -57,10 +58,11 @@ pub(super) fn check_point(
     point: &Point,
     scratch: Option<&Path>,
 ) -> Result<Replayed, Failure> {
+    let host = &Machine::new(scratch);
     let (mut replayed, holes) = (Replayed::default(), repository.holes(point)?);
     for (group, end) in point.numbered() {
         let (own, mut names) =
-            (Borrower::new(repository, scratch)?, repository.checkpoints_before(point, group)?);
+            (Borrower::new(host, repository)?, repository.checkpoints_before(point, group)?);
         let hole = holes.iter().rfind(|hole| hole.group == group).map(|hole| hole.unit.last);
         let mut replay = match hole.and_then(|hole| names.iter().find(|name| name.index >= hole)) {
             Some(name) => Replay::resume(own.open(*name)?.1, &own.scratch.index),
@@ -68,9 +70,9 @@ pub(super) fn check_point(
         };
         let first = replay.ledger().applied().map_or(0, |(_, index)| index + 1);
         names.retain(|name| name.index >= first);
-        let other = (!names.is_empty()).then(|| Borrower::new(repository, scratch)).transpose()?;
+        let other = (!names.is_empty()).then(|| Borrower::new(host, repository)).transpose()?;
         let (mut names, mut checked) = (names.into_iter().peekable(), Vec::new());
-        for read in read_ahead(repository, point, vec![(group, first..=end.last.index)])? {
+        for read in read_ahead(host, repository, point, vec![(group, first..=end.last.index)])? {
             let record = read?.1;
             replay.apply(&record)?;
             while let Some((name, other)) =
@@ -79,10 +81,10 @@ pub(super) fn check_point(
                 match compare(other, name, &mut replay, &mut checked) {
                     Ok(()) => replayed.checkpoints += 1,
                     // It was pruned meanwhile.
-                    Err(failure)
-                        if failure.exit == Exit::Verification
+                    Err(error)
+                        if error.is_damage()
                             && !repository.checkpoints(name.epoch, group)?.contains(&name) => {}
-                    Err(failure) => return Err(failure),
+                    Err(error) => return Err(error.into()),
                 }
             }
         }

@@ -5,13 +5,14 @@ use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use tercet_backup::{Amount, PointName, Repository};
 use tercet_clearing::Notice;
+use tercet_recovery::restore::lineage::{Lineage, Relatives};
 
 use super::words::{age, epoch_id, point_json, point_text};
 use crate::common::exit::Failure;
 use crate::common::key_args::KeyArgs;
+use crate::common::machine::Machine;
 use crate::common::output::{counted, notify, print, printable, utc};
 use crate::common::store_args::{Opened, StoreArgs};
-use crate::storage::lineage::{Lineage, Relatives};
 
 /// Arguments of `tercet backup list`.
 #[derive(Debug, Args)]
@@ -46,7 +47,7 @@ pub(super) fn list(args: &ListArgs) -> Result<(), Failure> {
         notify(Notice::SpareKey, &why.to_string());
         all.push(Repository::without_key(&store, cluster));
     }
-    let lineage = Lineage::read(&store, &keys);
+    let lineage = Lineage::read(&Machine::new(None), &store, &keys);
     let shown: Vec<_> = all.iter().map(|one| cluster(one, &lineage, args.limit)).collect::<Result<_, _>>()?;
     let (values, texts): (Vec<_>, Vec<_>) = shown.into_iter().unzip();
     print(&if args.json { json!({ "clusters": values }).to_string() } else { texts.join("\n\n") })

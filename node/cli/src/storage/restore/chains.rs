@@ -14,13 +14,13 @@ use tercet_datadir::identity::key;
 use tercet_datadir::keys::SledKeys;
 use tercet_ledger::ledger::{BalanceRow, CommandView, Journal, Ledger, ProposalView, entries_of};
 use tercet_proto::v1;
+use tercet_recovery::restore::plan::Plan;
 use tercet_storage::ClosedLog;
 use tercet_storage::cipher::{self, WrappingKeys};
 use tercet_storage::folder::DirFolder;
 use tercet_storage::index::{Index, TableOptions};
 
 use super::fork::Link;
-use super::plan::Plan;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::hex;
 use crate::common::replicas::chain::{Recomputed, key_of};

@@ -2,14 +2,13 @@
 //!
 //! Invariant: text from the backup is shown with its hidden characters escaped.
 
-use super::plan::{Entry, JournalCut, Named, Plan, Seqs, Session, Stage};
+use tercet_recovery::restore::plan::{
+    Entry, JournalCut, Named, PARTIAL, Plan, Seqs, Session, Stage, UNREADABLE,
+};
+
 use crate::common::output::{Column, counted, printable, table};
 use crate::money::format_count;
 
-/// How the notes about a gap in the backup begin.
-pub(super) const PARTIAL: &str = "PARTIAL RESTORE";
-/// How those begin about a gap before a checkpoint, which ends nothing.
-pub(super) const UNREADABLE: &str = "PARTIAL RESTORE, with the whole state";
 /// The newest so many sessions of a journal are shown. The file has all.
 const SESSIONS_SHOWN: usize = 12;
 

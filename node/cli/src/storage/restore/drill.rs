@@ -7,39 +7,37 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use tercet_backup::{EpochName, Holes, Repository};
+use tercet_backup::{ClusterId, EpochName, Holes, Repository};
 use tercet_clearing::Notice;
 use tercet_clearing::overrides::Doubt;
+use tercet_datadir::rebirth::Builder;
 use tercet_drills::checks::Check;
 use tercet_drills::files::{make_place, write_restore};
 use tercet_drills::restore::{Journal, RestoreReport, Step, Targets};
 use tercet_proto::topology::Topology;
+use tercet_recovery::restore::dating::{first_recorded_us, last_recorded_us};
+use tercet_recovery::restore::lineage::Lineage;
+use tercet_recovery::restore::plan::{JournalCut, Plan};
+use tercet_recovery::restore::{self, EpochChoice, OldUnits, Planner, Reading, Resumer, Successor, Target};
 use tercet_storage::cipher::{Key, WrappingKeys};
 use time::OffsetDateTime;
 
-use super::chains::Restored;
-use super::inherit::OldUnits;
+use super::chains::{self, Restored};
 use super::loss::{Dated, Live, Loss, rpo_us};
-use super::plan::{JournalCut, Plan};
-use super::planner::Planner;
 use super::sources::Sources;
-use super::successor::Successor;
-use super::target::Target;
-use super::{build, chains, choose};
+use super::target::parse_epoch;
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::doubted::stop_unless;
 use crate::common::drills::{describe_restore, record};
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
+use crate::common::machine::Machine;
 use crate::common::output::{counted, notify, print, utc};
 use crate::common::replicas::chain::name_gaps;
 use crate::common::scratch::ScratchDir;
 use crate::common::store_args::blocking;
 use crate::storage::backup::span;
-use crate::storage::dating::{first_recorded_us, last_recorded_us};
-use crate::storage::lineage::Lineage;
-use crate::storage::resume::Reading;
 
 /// Arguments of `tercet restore drill`.
 #[derive(Debug, Args)]
@@ -64,8 +62,8 @@ pub(crate) struct DrillArgs {
     #[command(flatten)]
     keys: KeyArgs,
     /// The history to restore, as NUMBER or NUMBER-ID [default: the highest]
-    #[arg(long, value_name = "EPOCH")]
-    epoch: Option<choose::Epoch>,
+    #[arg(long, value_name = "EPOCH", value_parser = parse_epoch)]
+    epoch: Option<EpochChoice>,
     /// The directory for the report, without one yet [default: one with the drill's name and time]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -252,12 +250,12 @@ fn rehearse(
 ) -> Result<(Drill, PathBuf), Failure> {
     let began = Instant::now();
     let (store, keys) = (args.store.store()?, args.keys.load());
-    let lineage = Lineage::read(&store, &keys);
+    let lineage = Lineage::read(&Machine::new(None), &store, &keys);
     let started = Instant::now();
     let repository = args.store.repository(&keys)?;
     // A cluster that answers at the endpoint is the one in use.
     let other_history = lineage.warning(repository.cluster()).filter(|_| live.is_none());
-    let newest = match choose::newest(&repository, args.epoch) {
+    let newest = match restore::newest(&repository, args.epoch).map_err(Failure::from) {
         Err(failure) if failure.exit == Exit::Input => return Err(failure),
         newest => newest,
     };
@@ -366,6 +364,7 @@ impl Drill {
         scratch: &Path,
         now_us: i64,
     ) -> Option<(Restored, EpochName)> {
+        let host = &Machine::new(Some(scratch));
         let planned = newest.and_then(|name| {
             self.report.point = Some(name.to_string());
             let point = repository.point(name)?;
@@ -373,8 +372,9 @@ impl Drill {
             let holes = repository.holes(&point)?;
             // The next step reads all that this one leaves unread.
             let reading = if holes.is_empty() { Reading::Quick } else { Reading::Partial };
-            let plan = Planner::new(url, (repository, &point), &successor, (Some(scratch), reading))
-                .plan(&Target::End)?;
+            let resumer = Resumer::new(host, repository, &point, reading);
+            let plan =
+                Planner::new(resumer, url, &successor, ClusterId(rand::random())).plan(&Target::End)?;
             ensure_only_known_holes(&plan, &holes)?;
             let how = if plan.checkpoints.is_empty() {
                 "is whole, and replays"
@@ -398,7 +398,8 @@ impl Drill {
             (scratch.join("data"), Key::generate().map_err(|error| Failure::failed(error.to_string())));
         let built = key.and_then(|key| {
             let keys = WrappingKeys::from(vec![key]);
-            build::build((repository, &point), &plan, ("a1", &dir), (&keys, OldUnits::Copied))?;
+            let builder = Builder::begin(&dir, "a1", plan.birth()?, &keys)?;
+            restore::build(host, repository, &point, &plan, builder, OldUnits::Copied)?;
             Ok((keys, format!("{} of clients restored", counted(plan.kept_and_lost().0, "entry", "entries"))))
         });
         let keys = self.step(

@@ -12,12 +12,12 @@ use tercet_datadir::identity::{check_node_file, key};
 use tercet_datadir::keys::{open_stored, read_index};
 use tercet_datadir::{rows, topology_file};
 use tercet_proto::topology::Topology;
+use tercet_recovery::restore::plan::{GroupCut, Plan};
 use tercet_storage::ClosedLog;
 use tercet_storage::archive::{self, Fault};
 use tercet_storage::cipher::WrappingKeys;
 use tercet_storage::index::Index;
 
-use super::plan::{GroupCut, Plan};
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::printable;
 use crate::common::scratch::ScratchDir;

@@ -1,21 +1,11 @@
-//! How far a restore goes: `--until TIME` and `--through JOURNAL:SEQ`, as people type them.
+//! How far a restore goes: `--epoch`, `--until TIME` and `--through JOURNAL:SEQ`, as people type them.
 
-/// How far a restore goes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Target {
-    /// To the end of the point.
-    End,
-    /// Keeps what was recorded at or before this time, in microseconds since 1970.
-    Until(i64),
-    /// Keeps this entry, and what was recorded before it.
-    Through(Through),
-}
+use tercet_recovery::restore::{EpochChoice, Through};
 
-/// An entry. Seq 0 is the journal's creation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Through {
-    pub(super) journal: String,
-    pub(super) seq: u64,
+/// The value of `--epoch`.
+pub(super) fn parse_epoch(text: &str) -> Result<EpochChoice, &'static str> {
+    let epoch = text.parse().map(EpochChoice::Number).or_else(|_| text.parse().map(EpochChoice::Named));
+    epoch.map_err(|_| "name an epoch by its number, or as NUMBER-ID; `tercet backup list` shows them")
 }
 
 /// The value of `--through`.

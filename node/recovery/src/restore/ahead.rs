@@ -5,7 +5,8 @@
 
 use std::sync::mpsc;
 
-use crate::common::exit::Failure;
+use super::error::RestoreError;
+use super::host::Host;
 
 const THREADS: usize = 3;
 
@@ -13,11 +14,15 @@ const THREADS: usize = 3;
 ///
 /// # Errors
 /// The first of either.
-pub(crate) fn ahead<T: Sync, R: Send>(
+pub(super) fn ahead<T: Sync, R: Send>(
+    host: &dyn Host,
     items: &[T],
-    fetch: impl Fn(&T) -> Result<R, Failure> + Sync,
-    mut take: impl FnMut(&mut R) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    fetch: impl Fn(&T) -> Result<R, RestoreError> + Sync,
+    mut take: impl FnMut(&mut R) -> Result<(), RestoreError>,
+) -> Result<(), RestoreError> {
+    if !host.has_threads() {
+        return items.iter().try_for_each(|item| take(&mut fetch(item)?));
+    }
     std::thread::scope(|scope| {
         let start = |first| {
             let ((sender, results), fetch) = (mpsc::sync_channel(0), &fetch);
@@ -29,13 +34,11 @@ pub(crate) fn ahead<T: Sync, R: Send>(
                 })
             };
             let thread = std::thread::Builder::new().name("fetch".into()).spawn_scoped(scope, work);
-            thread
-                .map(|_| (results, give_back))
-                .map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))
+            thread.map(|_| (results, give_back)).map_err(RestoreError::Thread)
         };
         let lanes: Vec<_> = (0..THREADS.min(items.len())).map(start).collect::<Result<_, _>>()?;
         lanes.iter().cycle().take(items.len()).try_for_each(|(results, give_back)| {
-            let mut result = results.recv().map_err(|_| Failure::failed("a download has panicked"))??;
+            let mut result = results.recv().map_err(|_| RestoreError::Panicked)??;
             take(&mut result)?;
             // The thread may have ended.
             drop(give_back.send(result));

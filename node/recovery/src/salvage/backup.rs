@@ -1,59 +1,55 @@
-//! The backup as one more old log: its records of an abandoned epoch, copied into a scratch directory.
+//! The backup as one more old log: its records of an abandoned epoch, copied into a scratch log.
 //!
-//! Invariants: the backup is only read; the copy is encrypted with a key that is never stored; it counts as no voter's disk, so it never
+//! Invariants: the backup is only read; the copy counts as no voter's disk, so it never
 //! makes an entry `not_acknowledged`; a lost record keeps its place in the copy, and is named.
 
+mod epochs;
+
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
-use std::sync::mpsc;
 
 use tercet_backup::{BackupError, ClusterId, Point, Repository};
+use tercet_datadir::rebirth::BlockingLog;
 use tercet_datadir::salvage::OldLog;
 use tercet_ledger::ledger::Ledger;
-use tercet_recovery::abandoned::BACKUP;
-use tercet_recovery::salvage::{Gap, Origin, Source};
-use tercet_storage::cipher::{self, Key};
-use tercet_storage::disk::{DiskChoice, open_directory};
-use tercet_storage::folder::DirFolder;
-use tercet_storage::{ClosedLog, LogOptions, LogRecord, SegmentLog};
+use tercet_storage::LogRecord;
 
-use crate::common::borrower::Borrower;
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::{counted, notice, printable};
-use crate::common::scratch::{Scratch, ScratchDir};
-use crate::recovery::ends::BackedUp;
+pub use self::epochs::{BackedUp, backed_up};
+use super::sources::{Gap, Origin, Source};
+use crate::abandoned::BACKUP;
+use crate::restore::borrower::Borrower;
+use crate::restore::{Host, RestoreError, ScratchIndex, ScratchLog, TemporaryFiles};
 
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Whether a source that was given among the directories is a backup's URL.
-pub(super) fn is_backup(path: &Path) -> bool {
-    let is_cluster =
-        |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().parse::<ClusterId>().is_ok();
-    path.to_string_lossy().contains("://")
-        || (!path.join("log").exists() && path.read_dir().is_ok_and(|all| all.flatten().any(is_cluster)))
-}
-
 /// What a backup holds of one epoch.
-pub(super) struct Copied {
+pub struct Copied {
     repository: Repository,
     point: Point,
-    /// It must outlive the log.
-    _dir: ScratchDir,
+    /// How many records could be read.
+    pub records: u64,
+    /// They must outlive the log.
+    _files: TemporaryFiles,
 }
 
 impl Copied {
-    /// Opens the newest intact checkpoint of a group that was taken after a record in `range`.
-    pub(super) fn checkpoint(
+    /// Whose backup it is.
+    pub fn cluster(&self) -> ClusterId {
+        self.repository.cluster()
+    }
+
+    /// Opens the newest intact checkpoint of a group that was taken after a record in `range`. `damaged` is told of the others.
+    pub fn checkpoint(
         &self,
+        host: &dyn Host,
         group: u32,
         range: &RangeInclusive<u64>,
-        scratch: Option<&Path>,
-    ) -> Result<Option<(Ledger, Scratch)>, Failure> {
+        damaged: &dyn Fn(RestoreError),
+    ) -> Result<Option<(Ledger, ScratchIndex)>, RestoreError> {
         let names = self.repository.checkpoints_before(&self.point, group)?;
         for name in names.into_iter().rev().filter(|name| range.contains(&name.index)) {
-            let borrower = Borrower::new(&self.repository, scratch)?;
+            let borrower = Borrower::new(host, &self.repository)?;
             match borrower.open(name) {
-                Err(failure) if failure.exit == Exit::Verification => notice(&printable(&failure.message)),
+                Err(error) if error.is_damage() => damaged(error),
                 opened => return Ok(Some((opened?.1, borrower.scratch))),
             }
         }
@@ -61,21 +57,24 @@ impl Copied {
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::failed(format!("the copy of the backup (see --scratch): {error}"))
+fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> RestoreError {
+    RestoreError::Copying(error.into())
 }
 
-fn append(log: &SegmentLog, group: u32, records: Vec<LogRecord>) -> Result<(), Failure> {
+fn append(log: &mut BlockingLog, group: u32, records: Vec<LogRecord>) -> Result<(), RestoreError> {
     if records.is_empty() {
         return Ok(());
     }
-    let (done, finished) = mpsc::channel();
-    log.append_or_wait(group, records, Box::new(move |result| drop(done.send(result)))).map_err(failed)?;
-    finished.recv().map_err(failed)?.map_err(failed)
+    log.write(|log, done| log.append_or_wait(group, records, done)).map_err(failed)
 }
 
 /// The last record that is lost together with the one at `index`.
-fn end_of_damage(repository: &Repository, point: &Point, group: u32, index: u64) -> Result<u64, Failure> {
+fn end_of_damage(
+    repository: &Repository,
+    point: &Point,
+    group: u32,
+    index: u64,
+) -> Result<u64, RestoreError> {
     let holes = repository.holes(point)?.into_iter().filter(|holes| holes.group == group);
     if let Some(hole) = holes.flat_map(|holes| holes.lost).find(|hole| hole.contains(&index)) {
         return Ok(*hole.end());
@@ -96,7 +95,11 @@ fn end_of_damage(repository: &Repository, point: &Point, group: u32, index: u64)
 }
 
 /// Copies all groups. Returns the number of records, and the gaps.
-fn fill(log: &SegmentLog, repository: &Repository, point: &Point) -> Result<(u64, Vec<Gap>), Failure> {
+fn fill(
+    log: &mut BlockingLog,
+    repository: &Repository,
+    point: &Point,
+) -> Result<(u64, Vec<Gap>), RestoreError> {
     let (mut copied, mut gaps) = (0, Vec::new());
     for (group, end) in point.numbered() {
         let (mut batch, mut bytes, mut term, mut readable_from) = (Vec::new(), 0, 0, 0);
@@ -128,31 +131,15 @@ fn fill(log: &SegmentLog, repository: &Repository, point: &Point) -> Result<(u64
     Ok((copied, gaps))
 }
 
-/// Copies one epoch. `read` are the directories in which the scratch directory must not lie. It blocks.
-pub(super) fn copy(
-    BackedUp { repository, point, found }: BackedUp,
-    (scratch, read): (Option<&Path>, &[PathBuf]),
-) -> Result<(Copied, Source), Failure> {
-    let (dir, key) = (ScratchDir::new(scratch, read)?, Key::generate().map_err(failed)?);
-    let path = dir.path.join("log");
-    let disk = open_directory(&path, DiskChoice::Portable).map_err(failed)?;
-    let (log, _) =
-        SegmentLog::open_keyed(disk, LogOptions::default(), Some(&key), &mut |_| Ok(())).map_err(failed)?;
-    let filled = fill(&log, &repository, &point);
-    log.close();
+/// Copies one epoch. It blocks.
+pub fn copy(host: &dyn Host, epoch: BackedUp) -> Result<(Copied, Source), RestoreError> {
+    let BackedUp { repository, point, found } = epoch;
+    let ScratchLog { mut log, reopen, files } = host.scratch_log()?;
+    let filled = fill(&mut log, &repository, &point);
     drop(log);
     let (records, gaps) = filled?;
-    let folder = cipher::folder(DirFolder::new(&dir.path), Some(&key));
-    let log = ClosedLog::read_dir_keyed(&path, Some(&key), folder)
-        .map_err(failed)?
-        .ok_or_else(|| failed("it is empty"))?;
-    notice(&format!(
-        "the backup of cluster {}: {} of epoch {}; what was acknowledged after its last round is only on the old disks",
-        repository.cluster(),
-        counted(records, "record", "records"),
-        found.end.epoch
-    ));
+    let log = reopen().map_err(failed)?.ok_or_else(|| failed("it is empty"))?;
     let log = OldLog { node_id: 0, name: BACKUP.into(), incarnation: 0, log };
     let source = Source { owner: found.owner, end: found.end, log, origin: Origin::Backup(gaps) };
-    Ok((Copied { repository, point, _dir: dir }, source))
+    Ok((Copied { repository, point, records, _files: files }, source))
 }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tercet_backup::{ClusterId, EpochName, Point, Repository};
+use tercet_base::hex::encode as hex;
+use tercet_clearing::text::utc;
 use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_ledger::epoch::{Epoch, Record};
 use tercet_ledger::ledger::{
@@ -16,11 +18,10 @@ use tercet_ledger::ledger::{
 use tercet_storage::LogRecord;
 
 use super::dropped::Era;
+use super::error::{Defect, RestoreError};
 use super::plan::{Entry, GroupCut, JournalCut, Named, Seqs, Session, Stage};
+use super::replay::Replay;
 use super::target::Target;
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::{hex, utc};
-use crate::storage::replay::Replay;
 
 /// Finding a proposal's last entry decodes all before it. So it is done only for the newest proposal of each journal, after so many bytes.
 const WAITING_BYTES: usize = 16 << 20;
@@ -60,20 +61,20 @@ impl Survey {
     /// One before the cut cannot be read, one cannot be applied, or the scratch directory fails.
     pub(super) fn of(
         replay: &mut Replay,
-        records: impl Iterator<Item = Result<LogRecord, Failure>>,
+        records: impl Iterator<Item = Result<LogRecord, RestoreError>>,
         target: &Target,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RestoreError> {
         let group = replay.ledger().group();
-        let failed = |error: LedgerError| Failure::failed(format!("group {group}: {error}"));
+        let failed = |cause| RestoreError::Ledger { group, cause };
         let mut survey = Self::default();
         survey.names.extend(replay.ledger().cluster().map(|cluster| cluster.topology.name.clone()));
         for record in records {
             let record = match record {
-                Err(failure) if failure.exit == Exit::Verification && survey.cut.is_some() => {
-                    survey.damage = Some(failure.message);
+                Err(error) if error.is_damage() && survey.cut.is_some() => {
+                    survey.damage = Some(error.to_string());
                     break;
                 }
-                record => record.map_err(|failure| with_reach(replay.ledger(), failure))?,
+                record => record.map_err(|error| with_reach(replay.ledger(), error))?,
             };
             if survey.cut.is_none()
                 && matches!(target, Target::Until(until_us) if is_later(&record, *until_us))
@@ -99,8 +100,8 @@ impl Survey {
         &mut self,
         ledger: &Ledger,
         (repository, point): (&Repository, &Point),
-    ) -> Result<(), Failure> {
-        let failed = |error: LedgerError| Failure::failed(format!("group {}: {error}", ledger.group()));
+    ) -> Result<(), RestoreError> {
+        let failed = |cause| RestoreError::Ledger { group: ledger.group(), cause };
         let mut wanted: BTreeMap<u64, Vec<(Arc<str>, u64)>> = BTreeMap::new();
         for (name, journal) in self.journals.iter().filter(|(_, journal)| journal.last_entry.is_none()) {
             let seq = journal.last_seq.unwrap_or(0);
@@ -235,13 +236,13 @@ fn first_name(record: &LogRecord) -> Option<String> {
     })
 }
 
-/// Adds to a failure for damage how far the group could be read. More proposals of the last recorded time may lie in the damaged object.
-fn with_reach(ledger: &Ledger, mut failure: Failure) -> Failure {
-    if failure.exit == Exit::Verification && ledger.entry_count() > 0 {
-        let until = utc(ledger.recorded_at_us().saturating_sub(1));
-        failure.message += &format!(" (group {} is intact for --until {until})", ledger.group());
+/// Adds to an error for damage how far the group could be read. More proposals of the last recorded time may lie in the damaged object.
+fn with_reach(ledger: &Ledger, error: RestoreError) -> RestoreError {
+    if !error.is_damage() || ledger.entry_count() == 0 {
+        return error;
     }
-    failure
+    let until_us = ledger.recorded_at_us().saturating_sub(1);
+    Defect::BeforeCut { cause: Box::new(error), group: ledger.group(), until_us }.into()
 }
 
 /// A group's log as far as the ledger has applied it.

@@ -5,11 +5,13 @@
 //! Invariants: it only advises, so what cannot be read is left out; a backup whose last epoch holds a record which another lacks is never
 //! superseded by that one.
 
-use tercet_backup::{BackupError, ClusterId, Log, Point, Repository, Store, now_us};
+use tercet_backup::{BackupError, ClusterId, Log, Point, Repository, Store};
 use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_ledger::ledger::{Command, CommandView, ProposalView};
 use tercet_storage::LogRecord;
 use tercet_storage::cipher::WrappingKeys;
+
+use super::host::Host;
 
 /// A cluster is formed within so many records of group 0.
 const FORMED_WITHIN: u64 = 1_000;
@@ -31,15 +33,19 @@ struct Member {
 
 /// The other clusters of a store that share a cluster's history.
 #[derive(Default)]
-pub(crate) struct Relatives {
+pub struct Relatives {
     /// The restored cluster that has taken its place.
-    pub(crate) successor: Option<ClusterId>,
+    pub successor: Option<ClusterId>,
     /// Those that neither supersede it nor are superseded by it.
-    pub(crate) forks: Vec<ClusterId>,
+    pub forks: Vec<ClusterId>,
 }
 
 /// The clusters of a store.
-pub(crate) struct Lineage(Vec<Member>);
+pub struct Lineage {
+    members: Vec<Member>,
+    /// When they had been read.
+    now_us: i64,
+}
 
 fn proposal(record: &LogRecord) -> Option<ProposalView<'_>> {
     ProposalView::parse(&record.payload).ok().filter(|_| record.tag == TAG_PROPOSAL)
@@ -98,7 +104,7 @@ impl Member {
         Some(Birth { started_us: proposals.next().map(|proposal| proposal.header().leader_clock_us) })
     }
 
-    fn supersedes(&self, original: &Self) -> bool {
+    fn supersedes(&self, original: &Self, now_us: i64) -> bool {
         let Some(own) = &self.newest else { return false };
         let holds_all = match &original.newest {
             Some(point) => original.repository.is_continued_by(point, (&self.repository, own)) == Ok(true),
@@ -109,7 +115,7 @@ impl Member {
             return false;
         }
         // Contents do not show whether an idle original still runs beside its copy. Only a later point of it does.
-        let is_misdated = original.newest.as_ref().is_some_and(|point| point.is_dated_after(now_us()));
+        let is_misdated = original.newest.as_ref().is_some_and(|point| point.is_dated_after(now_us));
         match self.birth_after(original) {
             None if original.newest.is_none() => false,
             birth => {
@@ -121,12 +127,12 @@ impl Member {
 }
 
 /// The first cluster of a log's history.
-pub(crate) fn origin_of(log: &mut dyn Log) -> Result<Option<ClusterId>, BackupError> {
+pub fn origin_of(log: &mut dyn Log) -> Result<Option<ClusterId>, BackupError> {
     Ok(log.read(0, 0, FORMED_WITHIN)?.iter().find_map(formed))
 }
 
 /// For a restored cluster that has no backup in this store yet: the newest backup of the same history, if the keys open it.
-pub(crate) fn predecessor(
+pub fn predecessor(
     store: &Store,
     keys: &WrappingKeys,
     cluster: ClusterId,
@@ -145,29 +151,32 @@ pub(crate) fn predecessor(
 
 impl Lineage {
     /// Of a store with one cluster it reads only one listing. It blocks.
-    pub(crate) fn read(store: &Store, keys: &WrappingKeys) -> Self {
+    pub fn read(host: &dyn Host, store: &Store, keys: &WrappingKeys) -> Self {
         let clusters = store.clusters().ok().filter(|all| all.len() > 1).unwrap_or_default();
-        Self(clusters.into_iter().filter_map(|cluster| member(store, cluster, keys)).collect())
+        let members = clusters.into_iter().filter_map(|cluster| member(store, cluster, keys)).collect();
+        Self { members, now_us: host.now_us() }
     }
 
     fn find(&self, cluster: ClusterId) -> Option<&Member> {
-        self.0.iter().find(|one| one.cluster == cluster)
+        self.members.iter().find(|one| one.cluster == cluster)
     }
 
     /// The first cluster of a restored one's history.
-    pub(crate) fn origin(&self, cluster: ClusterId) -> Option<ClusterId> {
+    pub fn origin(&self, cluster: ClusterId) -> Option<ClusterId> {
         self.find(cluster).map(|one| one.origin).filter(|origin| *origin != cluster)
     }
 
     /// Compares a cluster's backup with the others. It blocks.
-    pub(crate) fn relatives(&self, cluster: ClusterId) -> Relatives {
+    pub fn relatives(&self, cluster: ClusterId) -> Relatives {
         let Some(own) = self.find(cluster) else { return Relatives::default() };
-        let others = self.0.iter().filter(|other| other.cluster != cluster);
-        let (successors, mut forks): (Vec<_>, Vec<_>) = others.partition(|other| other.supersedes(own));
-        forks.retain(|other| other.origin == own.origin && !own.supersedes(other));
+        let others = self.members.iter().filter(|other| other.cluster != cluster);
+        let (successors, mut forks): (Vec<_>, Vec<_>) =
+            others.partition(|other| other.supersedes(own, self.now_us));
+        forks.retain(|other| other.origin == own.origin && !own.supersedes(other, self.now_us));
         let rank = |one: &&&Member| {
-            let is_last =
-                !successors.iter().any(|other| other.cluster != one.cluster && other.supersedes(one));
+            let is_last = !successors
+                .iter()
+                .any(|other| other.cluster != one.cluster && other.supersedes(one, self.now_us));
             (is_last, one.newest_us)
         };
         Relatives {
@@ -177,7 +186,7 @@ impl Lineage {
     }
 
     /// What to tell whoever restores a cluster that may not be the one in use. It blocks.
-    pub(crate) fn warning(&self, cluster: ClusterId) -> Option<String> {
+    pub fn warning(&self, cluster: ClusterId) -> Option<String> {
         let Relatives { successor, forks } = self.relatives(cluster);
         if let Some(successor) = successor {
             return Some(format!(

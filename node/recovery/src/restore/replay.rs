@@ -13,66 +13,84 @@ use tercet_ledger::ledger::{CheckpointTurn, Ledger, Outcome};
 use tercet_storage::LogRecord;
 use tercet_storage::index::Index;
 
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::progress_bar;
+use super::error::{Defect, RestoreError};
+use super::host::Host;
 
 const BATCH_BYTES: usize = 1 << 20;
 /// As many as a unit has, so that the next one is downloaded meanwhile.
 const BATCHES_AHEAD: usize = 64;
 
-/// These records of groups. A thread reads them ahead. They end after an error.
+/// A record with its group.
+type Read = Result<(u32, LogRecord), RestoreError>;
+
+/// These records of groups. They end after an error.
+fn records<'a>(
+    repository: &'a Repository,
+    point: &'a Point,
+    ranges: Vec<(u32, RangeInclusive<u64>)>,
+) -> impl Iterator<Item = Read> + 'a {
+    let mut all = ranges.into_iter().flat_map(move |(group, range)| {
+        repository.records(point, group, range).map(move |record| -> Read { Ok((group, record?)) })
+    });
+    let mut has_failed = false;
+    std::iter::from_fn(move || {
+        if has_failed {
+            return None;
+        }
+        all.next().inspect(|read| has_failed = read.is_err())
+    })
+}
+
+/// These records of groups. A thread reads them ahead, if the host has threads. They end after an error.
 ///
 /// # Errors
 /// The thread cannot be started.
-pub(crate) fn read_ahead(
-    repository: &Repository,
-    point: &Point,
+pub fn read_ahead<'a>(
+    host: &dyn Host,
+    repository: &'a Repository,
+    point: &'a Point,
     ranges: Vec<(u32, RangeInclusive<u64>)>,
-) -> Result<impl Iterator<Item = Result<(u32, LogRecord), Failure>> + use<>, Failure> {
+) -> Result<Box<dyn Iterator<Item = Read> + 'a>, RestoreError> {
+    if !host.has_threads() {
+        return Ok(Box::new(records(repository, point, ranges)));
+    }
     let count = |range: &RangeInclusive<u64>| range.end().saturating_add(1).saturating_sub(*range.start());
-    let bar =
-        progress_bar(ranges.iter().map(|(_, range)| count(range)).fold(0, u64::saturating_add), "records");
-    let bar = bar.with_finish(indicatif::ProgressFinish::AndClear);
+    let progress =
+        host.progress(ranges.iter().map(|(_, range)| count(range)).fold(0, u64::saturating_add), "records");
     let (repository, point) = (repository.clone(), point.clone());
-    let (sender, batches) = mpsc::sync_channel(BATCHES_AHEAD);
+    let (sender, batches) = mpsc::sync_channel::<Vec<Read>>(BATCHES_AHEAD);
     let read = move || {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        'groups: for (group, range) in ranges {
-            for record in repository.records(&point, group, range) {
-                let Ok(record) = record.map_err(|error| batch.push(Err(Failure::from(error)))) else {
-                    break 'groups;
-                };
-                bytes += record.payload.len() + size_of::<LogRecord>();
-                batch.push(Ok((group, record)));
-                if bytes >= BATCH_BYTES {
-                    bytes = 0;
-                    if sender.send(std::mem::take(&mut batch)).is_err() {
-                        return;
-                    }
+        for read in records(&repository, &point, ranges) {
+            bytes += read.as_ref().map_or(0, |(_, record)| record.payload.len() + size_of::<LogRecord>());
+            batch.push(read);
+            if bytes >= BATCH_BYTES {
+                bytes = 0;
+                if sender.send(std::mem::take(&mut batch)).is_err() {
+                    return;
                 }
             }
         }
         drop(sender.send(batch));
     };
-    let thread = std::thread::Builder::new().name("read-ahead".into()).spawn(read);
-    thread.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
-    Ok(batches.into_iter().inspect(move |batch| bar.inc(batch.len() as u64)).flatten())
+    std::thread::Builder::new().name("read-ahead".into()).spawn(read).map_err(RestoreError::Thread)?;
+    Ok(Box::new(batches.into_iter().inspect(move |batch| progress(batch.len() as u64)).flatten()))
 }
 
 /// One group's ledger, with its index.
-pub(crate) struct Replay {
+pub struct Replay {
     ledger: Ledger,
     index: Arc<Index>,
 }
 
 impl Replay {
     /// `index` must not hold anything of the group.
-    pub(crate) fn new(group: u32, index: &Arc<Index>) -> Self {
+    pub fn new(group: u32, index: &Arc<Index>) -> Self {
         Self { ledger: Ledger::new(group, Arc::new(SledKeys(index.clone()))), index: index.clone() }
     }
 
     /// Goes on with a ledger that was restored from this index.
-    pub(crate) fn resume(ledger: Ledger, index: &Arc<Index>) -> Self {
+    pub fn resume(ledger: Ledger, index: &Arc<Index>) -> Self {
         Self { ledger, index: index.clone() }
     }
 
@@ -80,14 +98,13 @@ impl Replay {
     ///
     /// # Errors
     /// The index cannot be written.
-    pub(crate) fn checkpoint(&mut self) -> Result<&Arc<Index>, Failure> {
+    pub fn checkpoint(&mut self) -> Result<&Arc<Index>, RestoreError> {
         let written = checkpoint_offline(&mut self.ledger, &self.index);
-        written
-            .map_err(|error| Failure::failed(format!("the scratch directory (see --scratch): {error}")))?;
+        written.map_err(|error| RestoreError::Scratch(error.into()))?;
         Ok(&self.index)
     }
 
-    pub(crate) const fn ledger(&self) -> &Ledger {
+    pub const fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
@@ -95,14 +112,14 @@ impl Replay {
     ///
     /// # Errors
     /// This version cannot apply it, or the index cannot be written.
-    pub(crate) fn apply(&mut self, record: &LogRecord) -> Result<Vec<Outcome>, Failure> {
+    pub fn apply(&mut self, record: &LogRecord) -> Result<Vec<Outcome>, RestoreError> {
         let (group, LogRecord { index, term, .. }) = (self.ledger.group(), record);
         let outcomes = match record.tag {
             TAG_PROPOSAL => self.ledger.apply(*term, *index, &record.payload),
             _ => self.ledger.apply_other(*term, *index).map(|()| Vec::new()),
         };
         let outcomes =
-            outcomes.map_err(|error| Failure::failed(format!("group {group}, record {index}: {error}")))?;
+            outcomes.map_err(|error| RestoreError::Apply { group, index: *index, cause: error.into() })?;
         if self.ledger.is_checkpoint_due(CheckpointTurn::default()) {
             self.checkpoint()?;
         }
@@ -112,8 +129,8 @@ impl Replay {
     /// Checks that it has ended where the cluster stood.
     ///
     /// # Errors
-    /// Exit code 5.
-    pub(crate) fn ensure_at(&self, GroupPoint { last, tally, .. }: &GroupPoint) -> Result<(), Failure> {
+    /// It has another tally, or has ended elsewhere.
+    pub fn ensure_at(&self, GroupPoint { last, tally, .. }: &GroupPoint) -> Result<(), RestoreError> {
         let found = self
             .ledger
             .tally_at(last.index)
@@ -121,11 +138,7 @@ impl Replay {
         if found == Some(*tally) {
             return Ok(());
         }
-        let found = found.map_or("none".into(), |tally| format!("{tally:016x}"));
-        let (group, index) = (self.ledger.group(), last.index);
-        let why = format!(
-            "group {group}: the cluster had the tally {tally:016x} after record {index}, and the replay gives {found}"
-        );
-        Err(Failure::new(Exit::Verification, why))
+        Err(Defect::Tally { group: self.ledger.group(), index: last.index, stated: *tally, replayed: found }
+            .into())
     }
 }

@@ -2,25 +2,22 @@
 //!
 //! Invariants: no record is applied to a state that lacks the one before it; a gap in one group cuts all groups at one moment; whatever is left out is said.
 
-use std::cell::RefCell;
-use std::path::Path;
-
 use tercet_backup::{BackupError, EpochName, Point, PointName, Repository};
+use tercet_clearing::text::{counted, utc};
 use tercet_ledger::ledger::Ledger;
 use tercet_storage::LogPoint;
 
-use super::build::{field, point_for};
-use super::choose::{self, Epoch};
-use super::describe::PARTIAL;
-use super::plan::Plan;
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::{counted, utc};
-use crate::storage::resume::{Reading, Resumer};
+use super::build::point_for;
+use super::choose::{self, EpochChoice};
+use super::error::{Defect, RestoreError};
+use super::host::Host;
+use super::plan::{PARTIAL, Plan, field};
+use super::resume::{Reading, Resumer};
 
 /// What people have allowed and asked for.
 pub(super) struct Rescue<'a> {
     pub(super) repository: &'a Repository,
-    pub(super) scratch: Option<&'a Path>,
+    pub(super) host: &'a dyn Host,
     pub(super) rebuilds: bool,
     pub(super) is_partial: bool,
     pub(super) reading: Reading,
@@ -56,13 +53,13 @@ pub(super) struct Rescued {
     pub(super) notes: Vec<String>,
 }
 
-fn unusable(why: String) -> Failure {
-    Failure::new(Exit::Verification, why)
-}
-
 impl Rescue<'_> {
     /// Replays the named point, or else the newest of the epoch. A partial restore rebuilds one that cannot be read.
-    pub(super) fn run(&self, named: Option<PointName>, epoch: Option<Epoch>) -> Result<Rescued, Failure> {
+    pub(super) fn run(
+        &self,
+        named: Option<PointName>,
+        epoch: Option<EpochChoice>,
+    ) -> Result<Rescued, RestoreError> {
         let repository = self.repository;
         if let Some(name) = named {
             return self.replay(repository.point(name)?, false);
@@ -75,7 +72,7 @@ impl Rescue<'_> {
         }
     }
 
-    fn rebuild(&self, epoch: EpochName) -> Result<Rescued, Failure> {
+    fn rebuild(&self, epoch: EpochName) -> Result<Rescued, RestoreError> {
         let (mut point, good) =
             (self.repository.rebuild_point(epoch)?, self.repository.newest_good_point(epoch)?.0);
         if let Some(good) = good {
@@ -98,10 +95,9 @@ impl Rescue<'_> {
     }
 
     /// Ends each group at its last record before a gap, and gives a rebuilt point what it lacks.
-    fn replay(&self, mut point: Point, is_rebuilt: bool) -> Result<Rescued, Failure> {
+    fn replay(&self, mut point: Point, is_rebuilt: bool) -> Result<Rescued, RestoreError> {
         let (given, mut gaps, mut notes) = (point.clone(), Vec::new(), Vec::new());
-        let (repository, scratch, reading) = (self.repository, self.scratch, self.reading);
-        let resumer = Resumer { repository, point: &given, scratch, reading, passed: RefCell::default() };
+        let resumer = Resumer::new(self.host, self.repository, &given, self.reading);
         for ((group, end), found) in given.numbered().zip(&mut point.groups) {
             let is_before_cut =
                 |ledger: &Ledger| self.until_us.is_none_or(|until_us| ledger.recorded_at_us() <= until_us);
@@ -109,7 +105,7 @@ impl Rescue<'_> {
                 let mut damage = None;
                 for record in records {
                     match record {
-                        Err(failure) if failure.exit == Exit::Verification => damage = Some(failure.message),
+                        Err(error) if error.is_damage() => damage = Some(error.to_string()),
                         record => drop(replay.apply(&record?)?),
                     }
                 }
@@ -121,15 +117,12 @@ impl Rescue<'_> {
             let Some((term, index, tally)) =
                 ledger.reached.filter(|_| damage.is_none() || ledger.recorded_at_us > 0)
             else {
-                let why = damage.unwrap_or_default();
-                return Err(unusable(format!(
-                    "{why}. Group {group} has nothing before it, so no moment can be restored"
-                )));
+                return Err(Defect::NothingBeforeGap { damage: damage.unwrap_or_default(), group }.into());
             };
             (found.last, found.tally) = (LogPoint { term, index }, tally);
             if let Some(damage) = damage {
                 if !self.is_partial {
-                    return Err(unusable(format!("{damage}. {}", choose::RESCUE)));
+                    return Err(Defect::Gap(damage).into());
                 }
                 gaps.push((group, ledger.recorded_at_us));
                 notes.push(format!(
@@ -142,10 +135,9 @@ impl Rescue<'_> {
             } else if is_rebuilt {
                 let number = ledger.epoch;
                 if number != given.name.epoch.number {
-                    return Err(unusable(format!(
-                        "the objects of group {group} end in epoch {number}, not in {}",
-                        given.name.epoch
-                    )));
+                    return Err(
+                        Defect::OtherEpoch { group, found: number, expected: given.name.epoch }.into()
+                    );
                 }
             }
             if is_rebuilt {
@@ -153,7 +145,7 @@ impl Rescue<'_> {
                 if let Some((name, groups)) = ledger.cluster.filter(|_| group == 0) {
                     point.cluster_name = name;
                     if groups as usize > given.groups.len() {
-                        return Err(unusable(format!("no object of group {} is left", given.groups.len())));
+                        return Err(Defect::GroupMissing(given.groups.len()).into());
                     }
                 }
             }
@@ -163,10 +155,10 @@ impl Rescue<'_> {
 }
 
 /// The point that a plan is carried out from. The plan's tallies and chain hashes check a rebuilt one.
-pub(super) fn point_to_run(repository: &Repository, plan: &Plan) -> Result<Point, Failure> {
-    point_for(repository, plan).or_else(|failure| {
-        if failure.exit != Exit::Verification {
-            return Err(failure);
+pub fn point_to_run(repository: &Repository, plan: &Plan) -> Result<Point, RestoreError> {
+    point_for(repository, plan).or_else(|error| {
+        if !error.is_damage() {
+            return Err(error);
         }
         let reaches = |point: &Point| {
             point.groups.len() == plan.groups.len()
@@ -174,8 +166,8 @@ pub(super) fn point_to_run(repository: &Repository, plan: &Plan) -> Result<Point
         };
         match repository.rebuild_point(field::<PointName>(&plan.backup.point)?.epoch) {
             Ok(point) if reaches(&point) => Ok(point),
-            Ok(_) | Err(BackupError::Damaged(_)) => Err(failure),
-            Err(error) => Err(error.into()),
+            Ok(_) | Err(BackupError::Damaged(_)) => Err(error),
+            Err(other) => Err(other.into()),
         }
     })
 }

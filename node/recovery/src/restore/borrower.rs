@@ -1,26 +1,24 @@
 //! Opens the checkpoints of a backup, for restores and for salvage.
 
-use std::path::Path;
-
 use tercet_backup::{Checkpoint, CheckpointName, Lent, Repository};
 use tercet_datadir::rebirth::load_checkpoint;
 use tercet_ledger::ledger::Ledger;
 use tercet_storage::index::TableOptions;
 
-use crate::common::exit::{Exit, Failure};
-use crate::common::scratch::Scratch;
+use super::error::{Defect, RestoreError};
+use super::host::{Host, ScratchIndex};
 
 /// A scratch index that holds one checkpoint at a time. Its tables stay in the store.
-pub(crate) struct Borrower<'a> {
+pub struct Borrower<'a> {
     repository: &'a Repository,
     lent: Lent,
-    pub(crate) scratch: Scratch,
+    pub scratch: ScratchIndex,
 }
 
 impl<'a> Borrower<'a> {
-    pub(crate) fn new(repository: &'a Repository, parent: Option<&Path>) -> Result<Self, Failure> {
-        let scratch = Scratch::new(parent, &[])?;
-        let own = scratch.index.tables().ok_or_else(|| Failure::failed("the scratch index has no tables"))?;
+    pub fn new(host: &dyn Host, repository: &'a Repository) -> Result<Self, RestoreError> {
+        let scratch = host.scratch_index()?;
+        let own = scratch.index.tables().ok_or(RestoreError::NoTables)?;
         let lent = Lent::new(repository, own.folder().clone());
         scratch.index.attach(std::sync::Arc::new(lent.clone()), TableOptions::default());
         Ok(Self { repository, lent, scratch })
@@ -29,8 +27,8 @@ impl<'a> Borrower<'a> {
     /// Opens a checkpoint's state.
     ///
     /// # Errors
-    /// Exit code 5: it is damaged.
-    pub(crate) fn open(&self, name: CheckpointName) -> Result<(Checkpoint, Ledger), Failure> {
+    /// It is damaged.
+    pub fn open(&self, name: CheckpointName) -> Result<(Checkpoint, Ledger), RestoreError> {
         let checkpoint = self.repository.checkpoint(name)?;
         self.repository.ensure_listed(&checkpoint)?;
         let rows = self.repository.read_rows(&checkpoint)?;
@@ -46,9 +44,9 @@ impl<'a> Borrower<'a> {
     }
 
     /// The failure behind one that the ledger of a checkpoint has had.
-    pub(crate) fn blame(&self, name: CheckpointName, error: &dyn std::fmt::Display) -> Failure {
+    pub fn blame(&self, name: CheckpointName, error: &dyn std::fmt::Display) -> RestoreError {
         let own =
-            || Failure::new(Exit::Verification, format!("{}/{name}: {error}", self.repository.cluster()));
-        self.lent.failure().map_or_else(own, Failure::from)
+            || Defect::Checkpoint { cluster: self.repository.cluster(), name, why: error.to_string() }.into();
+        self.lent.failure().map_or_else(own, RestoreError::from)
     }
 }

@@ -3,31 +3,32 @@
 //! Invariant: no entry is written anywhere in plain text for this.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use tercet_backup::{Point, Repository};
 use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_ledger::ledger::{Command, CommandView, ProposalView};
 
-use crate::common::borrower::Borrower;
-use crate::common::exit::{Exit, Failure};
-use crate::storage::replay::read_ahead;
+use super::borrower::Borrower;
+use super::error::RestoreError;
+use super::host::Host;
+use super::replay::read_ahead;
 
 /// `None` for damage. The restore itself judges that.
-fn unless_damaged<T>(read: Result<T, Failure>) -> Result<Option<T>, Failure> {
+fn unless_damaged<T>(read: Result<T, RestoreError>) -> Result<Option<T>, RestoreError> {
     match read {
-        Err(failure) if failure.exit == Exit::Verification => Ok(None),
+        Err(error) if error.is_damage() => Ok(None),
         read => read.map(Some),
     }
 }
 
 /// The encrypted nodes by the newest intact checkpoint, and the first record after it.
 fn at_checkpoint(
-    (repository, point): (&Repository, &Point),
-    scratch: Option<&Path>,
-) -> Result<(BTreeSet<u64>, u64), Failure> {
+    host: &dyn Host,
+    repository: &Repository,
+    point: &Point,
+) -> Result<(BTreeSet<u64>, u64), RestoreError> {
     for name in repository.checkpoints_before(point, 0)?.into_iter().rev() {
-        let borrower = Borrower::new(repository, scratch)?;
+        let borrower = Borrower::new(host, repository)?;
         if let Some((_, ledger)) = unless_damaged(borrower.open(name))? {
             let ids =
                 ledger.cluster().into_iter().flat_map(|cluster| &cluster.topology.nodes).map(|node| node.id);
@@ -37,17 +38,11 @@ fn at_checkpoint(
     Ok((BTreeSet::new(), 0))
 }
 
-/// Refuses a plain directory for a cluster that had an encrypted node at the end of the point.
-///
-/// # Errors
-/// Exit code 78: it had one.
-pub(super) fn ensure_was_plain(
-    (repository, point): (&Repository, &Point),
-    scratch: Option<&Path>,
-) -> Result<(), Failure> {
-    let (mut encrypted, first) = at_checkpoint((repository, point), scratch)?;
+/// Whether the cluster had an encrypted node at the end of the point.
+pub fn was_encrypted(host: &dyn Host, repository: &Repository, point: &Point) -> Result<bool, RestoreError> {
+    let (mut encrypted, first) = at_checkpoint(host, repository, point)?;
     let ranges = point.groups.first().map(|end| (0, first..=end.last.index));
-    for read in read_ahead(repository, point, ranges.into_iter().collect())? {
+    for read in read_ahead(host, repository, point, ranges.into_iter().collect())? {
         let Some((_, record)) = unless_damaged(read)? else { break };
         let Some(proposal) = ProposalView::parse(&record.payload).ok().filter(|_| record.tag == TAG_PROPOSAL)
         else {
@@ -63,12 +58,5 @@ pub(super) fn ensure_was_plain(
             }
         }
     }
-    if encrypted.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::new(
-        Exit::Directory,
-        "the backup's cluster had encrypted nodes, and this directory would hold its entries in plain text: give a key with \
-         --node-key-file or --node-key-command, or confirm with --unencrypted; nothing was written",
-    ))
+    Ok(!encrypted.is_empty())
 }

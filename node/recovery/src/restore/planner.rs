@@ -3,32 +3,30 @@
 //! Invariants: every record between a checkpoint and the cut was read; a group without damage has reached the point's tally; a target that the point does not
 //! reach is refused, and never moved.
 
-use std::cell::RefCell;
-use std::path::Path;
-
-use tercet_backup::{CheckpointName, ClusterId, Point, Repository, name_records, now_us};
+use tercet_backup::{CheckpointName, ClusterId, Point, Repository, name_records};
 use tercet_clearing::Notice;
+use tercet_clearing::text::{counted, printable, utc};
 use tercet_ledger::epoch::Record;
 use tercet_ledger::ledger::{AccessText, Ledger};
 use tercet_proto::v1::AbandonedHistory;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
-use super::describe::UNREADABLE;
+use super::dating::reach_us;
 use super::dropped::{self, Era};
-use super::plan::{FORMAT, FORMAT_WITH_DROPPED, Origin, Plan, Start};
+use super::error::{RestoreError, Unfit};
+use super::host::Host;
+use super::plan::{FORMAT, FORMAT_WITH_DROPPED, Origin, Plan, Start, UNREADABLE};
+use super::resume::{Begun, Reading, Resumer};
 use super::successor::Successor;
 use super::survey::{Cut, Survey};
 use super::target::{Target, Through};
-use crate::common::exit::{Exit, Failure};
-use crate::common::moments::parse_time;
-use crate::common::output::{counted, notify, printable, utc};
-use crate::storage::dating::reach_us;
-use crate::storage::resume::{Begun, Reading, Resumer};
-
-/// So many names of journals are offered for one that is unknown.
-const NAMES_SHOWN: usize = 12;
 
 /// What a plan is made from.
-pub(super) struct Planner<'a> {
+pub struct Planner<'a> {
+    host: &'a dyn Host,
+    /// Of the new cluster.
+    cluster_id: ClusterId,
     url: &'a str,
     repository: &'a Repository,
     point: &'a Point,
@@ -47,34 +45,29 @@ struct Surveyed {
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(
-        url: &'a str,
-        (repository, point): (&'a Repository, &'a Point),
-        successor: &'a Successor,
-        (scratch, reading): (Option<&'a Path>, Reading),
-    ) -> Self {
-        let resumer = Resumer { repository, point, scratch, reading, passed: RefCell::default() };
-        Self { url, repository, point, successor, resumer }
+    /// `url` names the store in the plan, and `cluster_id` is the new cluster's.
+    pub fn new(resumer: Resumer<'a>, url: &'a str, successor: &'a Successor, cluster_id: ClusterId) -> Self {
+        let Resumer { host, repository, point, .. } = resumer;
+        Self { host, cluster_id, url, repository, point, successor, resumer }
     }
 
     /// Makes the plan. It blocks.
     ///
     /// # Errors
-    /// Exit code 2: the target or the successor does not fit the backup. Exit code 5: damage before the cut.
-    pub(super) fn plan(&self, target: &Target) -> Result<Plan, Failure> {
+    /// The target or the successor does not fit the backup, or damage lies before the cut.
+    pub fn plan(&self, target: &Target) -> Result<Plan, RestoreError> {
         let (point, successor) = (self.point, self.successor);
         successor.ensure_new_name(&point.cluster_name)?;
         successor.ensure_groups(point.groups.len())?;
         let (until_us, mut home) = match target {
             Target::End => (None, None),
-            Target::Until(until_us) if *until_us > reach_us(self.repository, point)? => {
-                return Err(Failure::input(format!(
-                    "--until: the backup reaches only to {}, which is before {}; without --until all of it is restored",
-                    utc(reach_us(self.repository, point)?),
-                    utc(*until_us)
-                )));
+            &Target::Until(until_us) => {
+                let reach_us = reach_us(self.repository, point, self.host.now_us())?;
+                if until_us > reach_us {
+                    return Err(Unfit::BeyondBackup { reach_us, until_us }.into());
+                }
+                (Some(until_us), None)
             }
-            Target::Until(until_us) => (Some(*until_us), None),
             Target::Through(through) => {
                 let (group, found) = self.find(through)?;
                 (found.survey.cut.as_ref().map(|cut| cut.recorded_at_us), Some((group, found)))
@@ -87,8 +80,8 @@ impl<'a> Planner<'a> {
                     Some((_, found)) => found,
                     None => self.survey(group, &until_us.map_or(Target::End, Target::Until))?,
                 };
-            let uncut = || Failure::failed(format!("group {group} has no cut"));
-            let Cut { group: last, named, access: at_cut, .. } = survey.cut.ok_or_else(uncut)?;
+            let Cut { group: last, named, access: at_cut, .. } =
+                survey.cut.ok_or(RestoreError::NoCut(group))?;
             if group == 0 {
                 survey.names.iter().try_for_each(|name| successor.ensure_new_name(name))?;
                 let (access, note) = successor.access(&at_cut, survey.damage.is_none().then_some(&access))?;
@@ -98,7 +91,7 @@ impl<'a> Planner<'a> {
                 self.note_dropped(&mut plan, survey.eras, &abandoned)?;
             }
             if let Some(damage) = survey.damage {
-                notify(Notice::PlanDetail, &format!("{damage}; it lies beyond the cut"));
+                self.host.notify(Notice::PlanDetail, &format!("{damage}; it lies beyond the cut"));
                 plan.notes.push(format!(
                     "{damage}. Nothing that is kept lies in it, but MORE IS LOST than this plan shows: group {group} is counted only up to there."
                 ));
@@ -109,7 +102,7 @@ impl<'a> Planner<'a> {
             plan.journals.extend(survey.journals.into_values());
         }
         let passed = self.resumer.passed.take();
-        passed.iter().for_each(|note| notify(Notice::DamageBypassed, &printable(note)));
+        passed.iter().for_each(|note| self.host.notify(Notice::DamageBypassed, &printable(note)));
         plan.notes.extend(passed);
         plan.journals.sort_by(|one, other| one.name.cmp(&other.name));
         if matches!(target, Target::Until(_)) {
@@ -122,9 +115,9 @@ impl<'a> Planner<'a> {
         let name = self.point.name;
         Plan {
             format: FORMAT,
-            cluster_id: ClusterId(rand::random()).to_string(),
+            cluster_id: self.cluster_id.to_string(),
             cluster_name: self.successor.topology.cluster.name.clone(),
-            made_at: utc(now_us()),
+            made_at: utc(self.host.now_us()),
             backup: Origin {
                 url: self.url.into(),
                 cluster_id: self.repository.cluster().to_string(),
@@ -139,7 +132,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn survey(&self, group: u32, target: &Target) -> Result<Surveyed, Failure> {
+    fn survey(&self, group: u32, target: &Target) -> Result<Surveyed, RestoreError> {
         let is_before_cut = |ledger: &Ledger| match target {
             Target::End => true,
             Target::Until(until_us) => ledger.recorded_at_us() <= *until_us,
@@ -164,7 +157,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The group to look in first. Group 0 usually maps a journal early in its log.
-    fn likely_group(&self, journal: &str) -> Result<u32, Failure> {
+    fn likely_group(&self, journal: &str) -> Result<u32, RestoreError> {
         if self.point.groups.len() == 1 {
             return Ok(0);
         }
@@ -179,7 +172,7 @@ impl<'a> Planner<'a> {
         });
         match found {
             // The damage may lie behind the cut.
-            Err(failure) if failure.exit == Exit::Verification => Ok(0),
+            Err(error) if error.is_damage() => Ok(0),
             found => Ok(found?.0),
         }
     }
@@ -190,7 +183,7 @@ impl<'a> Planner<'a> {
         plan: &mut Plan,
         mut eras: Vec<Era>,
         abandoned: &[AbandonedHistory],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RestoreError> {
         let cluster = self.repository.cluster();
         eras.extend(self.repository.known_epochs()?.into_iter().map(|epoch| (cluster, epoch)));
         plan.dropped = dropped::behind_cut(&eras, abandoned);
@@ -220,7 +213,7 @@ impl<'a> Planner<'a> {
                  cannot be read or reversed, and no chain or day that holds them can be verified.",
                 name_records(&lost)
             );
-            notify(Notice::PlanDetail, &note);
+            self.host.notify(Notice::PlanDetail, &note);
             plan.notes.push(note);
         }
         let lost_records = lost.into_iter().map(|lost| [*lost.start(), *lost.end()]).collect();
@@ -234,8 +227,8 @@ impl<'a> Planner<'a> {
     }
 
     /// The group that has an entry, cut behind it.
-    fn find(&self, through: &Through) -> Result<(u32, Surveyed), Failure> {
-        let (journal, seq) = (printable(&through.journal), through.seq);
+    fn find(&self, through: &Through) -> Result<(u32, Surveyed), RestoreError> {
+        let (journal, seq) = (through.journal.clone(), through.seq);
         let (likely, mut names) = (self.likely_group(&through.journal)?, Vec::new());
         let mut groups: Vec<u32> = self.point.numbered().map(|(group, _)| group).collect();
         groups.sort_by_key(|group| *group != likely);
@@ -246,28 +239,21 @@ impl<'a> Planner<'a> {
             }
             // Without a cut, every entry counts as lost.
             if let Some(held) = found.survey.journals.get(through.journal.as_str()) {
-                let (last, time) = (held.lost_entries, utc(self.point.time_us()));
-                let why = format!(
-                    "--through: {journal} ends at seq {last} in the backup's point of {time}, so it has no seq {seq}"
-                );
-                return Err(Failure::input(why));
+                let (last, point_us) = (held.lost_entries, self.point.time_us());
+                return Err(Unfit::UnknownSeq { journal, seq, last, point_us }.into());
             }
             names.extend(
                 found.survey.journals.into_values().filter(|one| one.is_clients()).map(|one| one.name),
             );
         }
         names.sort();
-        let more = if names.len() > NAMES_SHOWN { " and more" } else { "" };
-        names.truncate(NAMES_SHOWN);
-        Err(Failure::input(format!(
-            "--through: the backup has no journal \"{journal}\"; it has {names:?}{more}"
-        )))
+        Err(Unfit::UnknownJournal { journal, known: names }.into())
     }
 
     /// What the tables of a plan do not show. `takeovers` are those that the point's history has gone through.
-    fn notes(&self, until_us: Option<i64>, takeovers: &[Record]) -> Result<Vec<String>, Failure> {
+    fn notes(&self, until_us: Option<i64>, takeovers: &[Record]) -> Result<Vec<String>, RestoreError> {
         let (own, mut notes) = (self.point.name, Vec::new());
-        if !self.point.is_time_agreed() && self.point.is_dated_after(now_us()) {
+        if !self.point.is_time_agreed() && self.point.is_dated_after(self.host.now_us()) {
             notes.push("This point is dated after this machine's clock, so its time says nothing: go by the times of the last entries.".into());
         }
         if !self.point.is_confirmed {
@@ -327,20 +313,19 @@ impl<'a> Planner<'a> {
 }
 
 /// A time before every entry is a wrong date or zone.
-fn ensure_anything_kept(plan: &Plan) -> Result<(), Failure> {
+fn ensure_anything_kept(plan: &Plan) -> Result<(), Unfit> {
     let firsts = plan
         .journals
         .iter()
         .filter(|one| one.is_clients())
         .filter_map(|one| Some((one, one.first_lost_entry.as_ref()?)));
-    let parsed = |text: &str| parse_time(text).ok();
+    let parsed = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
     match firsts.min_by_key(|(_, entry)| parsed(&entry.recorded_at)) {
-        Some((journal, entry)) if plan.kept_and_lost().0 == 0 => Err(Failure::input(format!(
-            "--until: {} is before the first entry, which was recorded at {}; --through {}:0 restores the cluster without entries",
-            plan.until.as_deref().unwrap_or_default(),
-            entry.recorded_at,
-            journal.name
-        ))),
+        Some((journal, entry)) if plan.kept_and_lost().0 == 0 => Err(Unfit::BeforeFirstEntry {
+            until: plan.until.clone().unwrap_or_default(),
+            recorded_at: entry.recorded_at.clone(),
+            journal: journal.name.clone(),
+        }),
         _ => Ok(()),
     }
 }

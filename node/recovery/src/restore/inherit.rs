@@ -4,7 +4,7 @@
 
 use std::io::Write as _;
 
-use tercet_backup::{Checkpoint, CheckpointName, Point, Repository, name_records};
+use tercet_backup::{Checkpoint, CheckpointName, Point, Repository};
 use tercet_clearing::Notice;
 use tercet_datadir::codec::TAG_PROPOSAL;
 use tercet_datadir::rebirth::{Bequest, Builder, Heir};
@@ -12,58 +12,65 @@ use tercet_ledger::ledger::ProposalView;
 use tercet_storage::LogRecord;
 use tercet_storage::table::TableId;
 
-use super::choose::MEND;
+use super::ahead::ahead;
+use super::error::{Defect, RestoreError};
+use super::host::Host;
 use super::plan::{GroupCut, Start};
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::{notify, progress_bar};
-use crate::storage::ahead::ahead;
 
 /// Where the units before a checkpoint go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OldUnits {
+pub enum OldUnits {
     Copied,
     /// The node gets their heads, and reads their records from the backup.
     Offloaded,
 }
 
-fn unwritten(error: impl std::fmt::Display) -> Failure {
-    Failure::failed(format!("the data directory: {error}"))
-}
-
-fn copy_tables(repository: &Repository, checkpoint: &Checkpoint, heir: &Heir) -> Result<(), Failure> {
-    let bar = progress_bar(checkpoint.tables.iter().map(|table| table.bytes >> 20).sum(), "MiB");
+fn copy_tables(
+    host: &dyn Host,
+    repository: &Repository,
+    checkpoint: &Checkpoint,
+    heir: &Heir,
+) -> Result<(), RestoreError> {
+    let progress = host.progress(checkpoint.tables.iter().map(|table| table.bytes >> 20).sum(), "MiB");
     let mut files = checkpoint.tables.iter().map(|table| (table, table.bytes, None));
     let (parts, mut open) =
         (checkpoint.tables.iter().flat_map(|table| checkpoint.parts_of(table)), files.next());
     let read = |part: &_| Ok(repository.read_part(part)?);
-    let copied = ahead(&parts.collect::<Vec<_>>(), read, |bytes| {
+    ahead(host, &parts.collect::<Vec<_>>(), read, |bytes| {
         let Some((table, left, file)) = &mut open else { return Ok(()) };
         let create = || heir.create_table(checkpoint.name.group, TableId(table.id));
-        let file = file.take().map_or_else(create, Ok).map(|made| file.insert(made)).map_err(unwritten)?;
-        file.write_all(bytes).map_err(unwritten)?;
-        bar.inc(bytes.len() as u64 >> 20);
+        let file = file
+            .take()
+            .map_or_else(create, Ok)
+            .map(|made| file.insert(made))
+            .map_err(RestoreError::Writing)?;
+        file.write_all(bytes).map_err(RestoreError::Writing)?;
+        progress(bytes.len() as u64 >> 20);
         *left -= bytes.len() as u64;
         if *left == 0 {
-            file.sync().map_err(unwritten)?;
+            file.sync().map_err(RestoreError::Writing)?;
             open = files.next();
         }
         Ok(())
-    });
-    bar.finish_and_clear();
-    copied
+    })
 }
 
 /// Gives the builder a checkpoint's state.
 fn install(
+    host: &dyn Host,
     repository: &Repository,
     name: CheckpointName,
     builder: &mut Builder,
-) -> Result<Checkpoint, Failure> {
+) -> Result<Checkpoint, RestoreError> {
     let (checkpoint, heir) = (repository.checkpoint(name)?, builder.heir());
     let rows = repository.read_rows(&checkpoint)?;
-    if let Err(failure) = copy_tables(repository, &checkpoint, &heir) {
+    if let Err(error) = copy_tables(host, repository, &checkpoint, &heir) {
         let remove = |table: &tercet_backup::StateFile| heir.remove_table(name.group, TableId(table.id));
-        return Err(checkpoint.tables.iter().try_for_each(remove).map_or_else(unwritten, |()| failure));
+        return Err(checkpoint
+            .tables
+            .iter()
+            .try_for_each(remove)
+            .map_or_else(RestoreError::Writing, |()| error));
     }
     builder.resume(name.group, &rows)?;
     Ok(checkpoint)
@@ -76,11 +83,12 @@ fn ended_us(records: &[LogRecord]) -> Option<i64> {
 }
 
 fn copy_units(
+    host: &dyn Host,
     repository: &Repository,
     checkpoint: &Checkpoint,
     (start, old): (&Start, OldUnits),
     heir: &Heir,
-) -> Result<(), Failure> {
+) -> Result<(), RestoreError> {
     let (group, numbers) = (checkpoint.name.group, (0..checkpoint.units.len()).collect::<Vec<_>>());
     let is_planned = |hole: &std::ops::RangeInclusive<u64>| {
         start.lost_records.iter().any(|[first, last]| first <= hole.start() && hole.end() <= last)
@@ -98,54 +106,51 @@ fn copy_units(
         }
         let (plain, head) = repository.rescue_unit(checkpoint, *number)?;
         if !head.holes().iter().all(is_planned) {
-            let (cluster, name, lost) = (repository.cluster(), unit.name(group), name_records(&head.holes()));
-            let why = format!(
-                "{cluster}/{name} is damaged or missing: {lost} are lost. {MEND}. A new plan with --partial accepts that loss"
-            );
-            return Err(Failure::new(Exit::Verification, why));
+            let object = format!("{}/{}", repository.cluster(), unit.name(group));
+            return Err(Defect::UnplannedLoss { object, lost: head.holes() }.into());
         }
-        heir.write_unit(plain).map_err(unwritten)
+        heir.write_unit(plain).map_err(RestoreError::Writing)
     };
-    let bar = progress_bar(numbers.len() as u64, "units");
-    let copied = ahead(
+    let progress = host.progress(numbers.len() as u64, "units");
+    ahead(
+        host,
         &numbers,
         |number| fetch(number).map(Some),
         |unit| {
-            bar.inc(1);
-            unit.take().into_iter().try_for_each(|unit| heir.take(unit)).map_err(unwritten)
+            progress(1);
+            unit.take().into_iter().try_for_each(|unit| heir.take(unit)).map_err(RestoreError::Writing)
         },
-    );
-    bar.finish_and_clear();
-    copied
+    )
 }
 
 /// Begins a group with the plan's checkpoint, or else with the newest other one before the cut. Returns the first record that the builder
 /// still needs.
 ///
 /// # Errors
-/// Exit code 5: a unit is damaged.
+/// A unit is damaged.
 pub(super) fn begin(
+    host: &dyn Host,
     (repository, point): (&Repository, &Point),
     (cut, start): (&GroupCut, &Start),
     old: OldUnits,
     builder: &mut Builder,
-) -> Result<u64, Failure> {
+) -> Result<u64, RestoreError> {
     let mut names = repository.checkpoints_before(point, cut.group)?;
     names.retain(|name| name.index <= cut.last_index);
     names.sort_by_key(|name| name.to_string() == start.checkpoint);
     while let Some(name) = names.pop() {
-        match install(repository, name, builder) {
+        match install(host, repository, name, builder) {
             Ok(checkpoint) => {
-                copy_units(repository, &checkpoint, (start, old), &builder.heir())?;
+                copy_units(host, repository, &checkpoint, (start, old), &builder.heir())?;
                 return Ok(checkpoint.unarchived());
             }
-            Err(failure) if failure.exit == Exit::Verification => {
-                notify(Notice::DamageBypassed, &format!("{failure}; that checkpoint is passed over"))
+            Err(error) if error.is_damage() => {
+                host.notify(Notice::DamageBypassed, &format!("{error}; that checkpoint is passed over"))
             }
-            Err(failure) => return Err(failure),
+            Err(error) => return Err(error),
         }
     }
-    notify(
+    host.notify(
         Notice::DamageBypassed,
         &format!("group {} has no checkpoint any more, so its whole log is replayed", cut.group),
     );

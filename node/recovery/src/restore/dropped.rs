@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 
 use tercet_backup::{ClusterId, EpochName};
+use tercet_clearing::text::counted;
 use tercet_proto::v1::AbandonedHistory;
 
 use super::plan::DroppedCluster;
-use crate::common::output::counted;
 
 /// One epoch of one cluster.
 pub(super) type Era = (ClusterId, EpochName);

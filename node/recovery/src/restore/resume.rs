@@ -6,21 +6,20 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::path::Path;
 
-use tercet_backup::{BackupError, Checkpoint, CheckpointName, Point, Repository, name_records};
+use tercet_backup::{Checkpoint, CheckpointName, Point, Repository};
 use tercet_ledger::ledger::Ledger;
 use tercet_storage::LogRecord;
 
-pub(crate) use crate::common::borrower::Borrower;
-use crate::common::exit::{Exit, Failure};
-use crate::common::scratch::Scratch;
-use crate::storage::ahead::ahead;
-use crate::storage::replay::{Replay, read_ahead};
+use super::ahead::ahead;
+use super::borrower::Borrower;
+use super::error::{Defect, RestoreError};
+use super::host::Host;
+use super::replay::{Replay, read_ahead};
 
 /// What is done about the objects before a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reading {
+pub enum Reading {
     /// No checkpoint is used.
     Replay,
     /// They are read, and must be intact.
@@ -32,34 +31,38 @@ pub(crate) enum Reading {
 }
 
 /// The records that are to be applied.
-pub(crate) type Records<'a> = dyn Iterator<Item = Result<LogRecord, Failure>> + 'a;
+pub(super) type Records<'a> = dyn Iterator<Item = Result<LogRecord, RestoreError>> + 'a;
 
 /// The checkpoint that a replay has begun with.
-pub(crate) struct Begun {
-    pub(crate) checkpoint: Checkpoint,
+pub(super) struct Begun {
+    pub(super) checkpoint: Checkpoint,
     /// The records that its units lack, which only [`Reading::Partial`] allows.
-    pub(crate) lost: Vec<RangeInclusive<u64>>,
+    pub(super) lost: Vec<RangeInclusive<u64>>,
 }
 
 /// Replays the groups of one point.
-pub(crate) struct Resumer<'a> {
-    pub(crate) repository: &'a Repository,
-    pub(crate) point: &'a Point,
-    pub(crate) scratch: Option<&'a Path>,
-    pub(crate) reading: Reading,
+pub struct Resumer<'a> {
+    pub(super) repository: &'a Repository,
+    pub(super) point: &'a Point,
+    pub(super) host: &'a dyn Host,
+    pub(super) reading: Reading,
     /// Why checkpoints were passed over.
-    pub(crate) passed: RefCell<BTreeSet<String>>,
+    pub(super) passed: RefCell<BTreeSet<String>>,
 }
 
-impl Resumer<'_> {
+impl<'a> Resumer<'a> {
+    pub fn new(host: &'a dyn Host, repository: &'a Repository, point: &'a Point, reading: Reading) -> Self {
+        Self { repository, point, host, reading, passed: RefCell::default() }
+    }
+
     /// Notes damage that concerns only a checkpoint. Any other failure ends the work.
-    fn pass_over(&self, name: CheckpointName, failure: Failure) -> Result<(), Failure> {
-        if failure.exit != Exit::Verification {
-            return Err(failure);
+    fn pass_over(&self, name: CheckpointName, error: RestoreError) -> Result<(), RestoreError> {
+        if !error.is_damage() {
+            return Err(error);
         }
         let note = format!(
             "{}; the checkpoint at record {} of group {} is passed over.",
-            failure.message, name.index, name.group
+            error, name.index, name.group
         );
         self.passed.borrow_mut().insert(note);
         Ok(())
@@ -70,11 +73,11 @@ impl Resumer<'_> {
         &self,
         names: &mut Vec<CheckpointName>,
         is_before_cut: &dyn Fn(&Ledger) -> bool,
-    ) -> Result<Option<(Borrower<'_>, Checkpoint, Ledger)>, Failure> {
+    ) -> Result<Option<(Borrower<'_>, Checkpoint, Ledger)>, RestoreError> {
         // Those below `before` are known to lie before the cut.
         let (mut before, mut probe, mut borrower) = (0, names.len().saturating_sub(1), None);
         while let Some(name) = names.get(probe).copied() {
-            let index = borrower.take().map_or_else(|| Borrower::new(self.repository, self.scratch), Ok)?;
+            let index = borrower.take().map_or_else(|| Borrower::new(self.host, self.repository), Ok)?;
             match index.open(name) {
                 Ok((_, ledger)) if !is_before_cut(&ledger) => names.truncate(probe),
                 Ok((checkpoint, ledger)) if probe + 1 == names.len() => {
@@ -82,7 +85,7 @@ impl Resumer<'_> {
                     return Ok(Some((index, checkpoint, ledger)));
                 }
                 Ok(_) => before = probe + 1,
-                Err(failure) => self.pass_over(names.remove(probe), failure)?,
+                Err(error) => self.pass_over(names.remove(probe), error)?,
             }
             (borrower, probe) =
                 (Some(index), usize::midpoint(before, names.len()).min(names.len().saturating_sub(1)));
@@ -91,16 +94,16 @@ impl Resumer<'_> {
     }
 
     /// Reads what a restore copies of a checkpoint: its tables, and the records between its units and its end.
-    fn read_own(&self, checkpoint: &Checkpoint) -> Result<(), Failure> {
+    fn read_own(&self, checkpoint: &Checkpoint) -> Result<(), RestoreError> {
         let parts: Vec<_> = checkpoint.parts().collect();
-        ahead(&parts, |part| Ok(self.repository.read_part(part).map(drop)?), |()| Ok(()))?;
+        ahead(self.host, &parts, |part| Ok(self.repository.read_part(part).map(drop)?), |()| Ok(()))?;
         let CheckpointName { group, index, .. } = checkpoint.name;
         let mut records = self.repository.records(self.point, group, checkpoint.unarchived()..=index);
         Ok(records.try_for_each(|record| record.map(drop))?)
     }
 
     /// Looks at a checkpoint's units, and returns the records that they lack.
-    fn read_units(&self, checkpoint: &Checkpoint) -> Result<Vec<RangeInclusive<u64>>, Failure> {
+    fn read_units(&self, checkpoint: &Checkpoint) -> Result<Vec<RangeInclusive<u64>>, RestoreError> {
         let (repository, group, mut lost) = (self.repository, checkpoint.name.group, Vec::new());
         let numbers: Vec<usize> = (0..checkpoint.units.len()).collect();
         let is_partial = self.reading == Reading::Partial;
@@ -111,13 +114,9 @@ impl Resumer<'_> {
                 return Ok(holes);
             }
             let object = format!("{}/{}", repository.cluster(), unit.name(group));
-            let why = format!(
-                "{object} is damaged or missing: {} are lost, though a checkpoint has their effects",
-                name_records(&holes)
-            );
-            Err(Failure::new(Exit::Verification, why))
+            Err(Defect::LostBeforeCheckpoint { object, lost: holes }.into())
         };
-        ahead(&numbers, read, |holes| {
+        ahead(self.host, &numbers, read, |holes| {
             lost.append(holes);
             Ok(())
         })?;
@@ -128,34 +127,34 @@ impl Resumer<'_> {
         &self,
         group: u32,
         first: u64,
-    ) -> Result<impl Iterator<Item = Result<LogRecord, Failure>> + use<>, Failure> {
+    ) -> Result<impl Iterator<Item = Result<LogRecord, RestoreError>> + use<'a>, RestoreError> {
         let ranges = self.point.groups.get(group as usize).map(|end| (group, first..=end.last.index));
-        Ok(read_ahead(self.repository, self.point, ranges.into_iter().collect())?.map(|read| Ok(read?.1)))
+        Ok(read_ahead(self.host, self.repository, self.point, ranges.into_iter().collect())?
+            .map(|read| Ok(read?.1)))
     }
 
     /// Lets `work` apply a group's records through the point's end, to a state that lies before the cut. It may be called again, with an
     /// older state.
     ///
     /// # Errors
-    /// What `work` returns. Exit code 5: an object is damaged.
-    pub(crate) fn replay<T>(
+    /// What `work` returns. Or an object is damaged.
+    pub(super) fn replay<T>(
         &self,
         group: u32,
         is_before_cut: &dyn Fn(&Ledger) -> bool,
-        mut work: impl FnMut(&mut Replay, &mut Records<'_>) -> Result<T, Failure>,
-    ) -> Result<(T, Option<Begun>), Failure> {
+        mut work: impl FnMut(&mut Replay, &mut Records<'_>) -> Result<T, RestoreError>,
+    ) -> Result<(T, Option<Begun>), RestoreError> {
         let listed =
             (self.reading != Reading::Replay).then(|| self.repository.checkpoints_before(self.point, group));
-        let mut names =
-            listed.transpose().map_err(|error: BackupError| Failure::from(error))?.unwrap_or_default();
+        let mut names = listed.transpose()?.unwrap_or_default();
         while let Some((borrower, checkpoint, ledger)) = self.choose(&mut names, is_before_cut)? {
             let name = checkpoint.name;
             // What a listing shows to be missing is judged as without the flag.
             let is_quick = self.reading == Reading::Quick
                 && self.repository.missing(self.point)?.is_empty()
                 && self.repository.holes(self.point)?.is_empty();
-            if !is_quick && let Err(failure) = self.read_own(&checkpoint) {
-                self.pass_over(name, failure)?;
+            if !is_quick && let Err(error) = self.read_own(&checkpoint) {
+                self.pass_over(name, error)?;
                 continue;
             }
             let is_log_at_fault = Cell::new(false);
@@ -166,11 +165,11 @@ impl Resumer<'_> {
                     let lost = if is_quick { Vec::new() } else { self.read_units(&checkpoint)? };
                     return Ok((done, Some(Begun { checkpoint, lost })));
                 }
-                Err(failure) if is_log_at_fault.get() || failure.exit == Exit::Input => return Err(failure),
-                Err(failure) => self.pass_over(name, borrower.blame(name, &failure.message))?,
+                Err(error) if is_log_at_fault.get() || error.is_input() => return Err(error),
+                Err(error) => self.pass_over(name, borrower.blame(name, &error))?,
             }
         }
-        let scratch = Scratch::new(self.scratch, &[])?;
+        let scratch = self.host.scratch_index()?;
         Ok((work(&mut Replay::new(group, &scratch.index), &mut self.records(group, 0)?)?, None))
     }
 }
