@@ -46,3 +46,6 @@ pub use self::rescue::point_to_run;
 pub use self::resume::{Reading, Resumer};
 pub use self::successor::Successor;
 pub use self::target::{Target, Through};
+
+#[cfg(test)]
+mod tests;
