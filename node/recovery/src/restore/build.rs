@@ -72,8 +72,7 @@ pub fn build(
     let mut ranges = Vec::new();
     for cut in &plan.groups {
         let start = plan.checkpoints.iter().find(|start| start.group == cut.group);
-        let first =
-            start.map(|start| inherit::begin(host, (repository, point), (cut, start), old, &mut builder));
+        let first = start.map(|start| inherit::begin(host, repository, point, cut, start, old, &mut builder));
         ranges.push((cut.group, first.transpose()?.unwrap_or(0)..=cut.last_index));
     }
     for read in read_ahead(host, repository, point, ranges)? {

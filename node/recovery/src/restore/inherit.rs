@@ -86,7 +86,8 @@ fn copy_units(
     host: &dyn Host,
     repository: &Repository,
     checkpoint: &Checkpoint,
-    (start, old): (&Start, OldUnits),
+    start: &Start,
+    old: OldUnits,
     heir: &Heir,
 ) -> Result<(), RestoreError> {
     let (group, numbers) = (checkpoint.name.group, (0..checkpoint.units.len()).collect::<Vec<_>>());
@@ -130,8 +131,10 @@ fn copy_units(
 /// A unit is damaged.
 pub(super) fn begin(
     host: &dyn Host,
-    (repository, point): (&Repository, &Point),
-    (cut, start): (&GroupCut, &Start),
+    repository: &Repository,
+    point: &Point,
+    cut: &GroupCut,
+    start: &Start,
     old: OldUnits,
     builder: &mut Builder,
 ) -> Result<u64, RestoreError> {
@@ -141,7 +144,7 @@ pub(super) fn begin(
     while let Some(name) = names.pop() {
         match install(host, repository, name, builder) {
             Ok(checkpoint) => {
-                copy_units(host, repository, &checkpoint, (start, old), &builder.heir())?;
+                copy_units(host, repository, &checkpoint, start, old, &builder.heir())?;
                 return Ok(checkpoint.unarchived());
             }
             Err(error) if error.is_damage() => {

@@ -142,12 +142,12 @@ impl<'a> Planner<'a> {
         };
         let (surveyed, begun) = self.resumer.replay(group, &is_before_cut, |replay, records| {
             let is_resumed = replay.ledger().applied().is_some();
-            let mut survey = Survey::of(replay, records, target)?;
+            let mut survey = Survey::from_records(replay, records, target)?;
             let end = self.point.groups.get(group as usize).filter(|_| survey.damage.is_none());
             end.into_iter().try_for_each(|end| replay.ensure_at(end))?;
             let ledger = replay.ledger();
             if is_resumed {
-                survey.look_back(ledger, (self.repository, self.point))?;
+                survey.look_back(ledger, self.repository, self.point)?;
             }
             let takeovers = ledger.epochs().map(|opened| opened.record.clone()).collect();
             let abandoned = ledger.abandoned().cloned().collect();

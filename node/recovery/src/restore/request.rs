@@ -11,7 +11,7 @@ use super::error::{AccessNeeded, RestoreError, Unfit};
 use super::host::Host;
 use super::plan::{CUT_BY_DAMAGE, Plan};
 use super::planner::Planner;
-use super::rescue::{Rescue, Rescued};
+use super::rescue::{Gap, Rescue, Rescued};
 use super::resume::{Reading, Resumer};
 use super::successor::Successor;
 use super::target::Target;
@@ -63,8 +63,7 @@ pub struct Chosen {
     name: PointName,
     /// An error is reported by the planning, which adds what can be restored instead.
     point: Result<Point, BackupError>,
-    /// The groups that end at a gap, each with the last recorded time before it.
-    gaps: Vec<(u32, i64)>,
+    gaps: Vec<Gap>,
     notes: Vec<String>,
 }
 
@@ -92,7 +91,7 @@ impl Chosen {
         successor: &Successor,
     ) -> Result<Plan, RestoreError> {
         let Self { accepted_doubt, request, name, point, gaps, mut notes } = self;
-        let gap_us = gaps.iter().map(|(_, at_us)| name.time_us.min(*at_us)).min();
+        let gap_us = gaps.iter().map(|gap| name.time_us.min(gap.intact_until_us)).min();
         let target = match gap_us {
             Some(gap_us) => Target::Until(request.until_us().map_or(gap_us, |until_us| until_us.min(gap_us))),
             None => request.target.clone(),
@@ -106,7 +105,7 @@ impl Chosen {
         if gap_us.is_some() && request.target == Target::End {
             plan.notes.push(CUT_BY_DAMAGE.to_owned());
         }
-        if gaps.iter().any(|(group, _)| *group == 0) && plan.access.is_some() && successor.access.is_none() {
+        if gaps.iter().any(|gap| gap.group == 0) && plan.access.is_some() && successor.access.is_none() {
             return Err(Unfit::Access(AccessNeeded::Hidden).into());
         }
         let mut bypassed: Vec<_> = repository.bypassed().into_iter().collect();

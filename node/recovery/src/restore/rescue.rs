@@ -35,7 +35,7 @@ struct End {
 }
 
 impl End {
-    fn of(ledger: &Ledger) -> Self {
+    fn from_ledger(ledger: &Ledger) -> Self {
         Self {
             reached: ledger.applied().and_then(|(term, index)| Some((term, index, ledger.tally_at(index)?))),
             recorded_at_us: ledger.recorded_at_us(),
@@ -45,11 +45,17 @@ impl End {
     }
 }
 
+/// The damage at which a group's replay has ended.
+pub(super) struct Gap {
+    pub(super) group: u32,
+    /// The last recorded time before it.
+    pub(super) intact_until_us: i64,
+}
+
 /// A point whose records can all be read.
 pub(super) struct Rescued {
     pub(super) point: Point,
-    /// The groups that end at a gap, each with the last recorded time before it.
-    pub(super) gaps: Vec<(u32, i64)>,
+    pub(super) gaps: Vec<Gap>,
     pub(super) notes: Vec<String>,
 }
 
@@ -112,7 +118,7 @@ impl Rescue<'_> {
                 if damage.is_none() && !is_rebuilt {
                     replay.ensure_at(end)?;
                 }
-                Ok((End::of(replay.ledger()), damage))
+                Ok((End::from_ledger(replay.ledger()), damage))
             })?;
             let Some((term, index, tally)) =
                 ledger.reached.filter(|_| damage.is_none() || ledger.recorded_at_us > 0)
@@ -124,7 +130,7 @@ impl Rescue<'_> {
                 if !self.is_partial {
                     return Err(Defect::Gap(damage).into());
                 }
-                gaps.push((group, ledger.recorded_at_us));
+                gaps.push(Gap { group, intact_until_us: ledger.recorded_at_us });
                 notes.push(format!(
                     "{PARTIAL}: {damage}. Group {group} is intact up to {}, and no group is restored beyond that. Its {} from index {} on \
                      are lost, and their entries, settlements and seals are NOT COUNTED in this plan.",

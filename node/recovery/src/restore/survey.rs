@@ -59,7 +59,7 @@ impl Survey {
     ///
     /// # Errors
     /// One before the cut cannot be read, one cannot be applied, or the scratch directory fails.
-    pub(super) fn of(
+    pub(super) fn from_records(
         replay: &mut Replay,
         records: impl Iterator<Item = Result<LogRecord, RestoreError>>,
         target: &Target,
@@ -99,7 +99,8 @@ impl Survey {
     pub(super) fn look_back(
         &mut self,
         ledger: &Ledger,
-        (repository, point): (&Repository, &Point),
+        repository: &Repository,
+        point: &Point,
     ) -> Result<(), RestoreError> {
         let failed = |cause| RestoreError::Ledger { group: ledger.group(), cause };
         let mut wanted: BTreeMap<u64, Vec<(Arc<str>, u64)>> = BTreeMap::new();
