@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tercet_backup::{Settings, Store};
 use tercet_datadir::ends;
-use tercet_datadir::identity::{self, Resting, key};
+use tercet_datadir::identity::{self, IdentityError, Resting, key};
 use tercet_datadir::incoming::READY;
 use tercet_datadir::salvage::OldLog;
 use tercet_ledger::epoch::{Epoch, Standing};
@@ -24,18 +24,29 @@ use crate::common::connect::present_epoch;
 use crate::common::exit::Failure;
 use crate::common::store_args::blocking;
 
-fn old_log(node: &Resting, read: Result<Option<ClosedLog>, LogError>) -> Result<OldLog, String> {
-    let log = read.map_err(|error| error.to_string())?.ok_or("it holds no log")?;
+/// Why an old directory gives no log.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnreadableLog {
+    #[error("it holds no log")]
+    Missing,
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+}
+
+fn old_log(node: &Resting, read: Result<Option<ClosedLog>, LogError>) -> Result<OldLog, UnreadableLog> {
+    let log = read?.ok_or(UnreadableLog::Missing)?;
     Ok(OldLog { node_id: node.node_id, name: node.node.clone(), incarnation: node.incarnation, log })
 }
 
 /// The segments of a directory's log. They show where it ends, even if its records cannot be read.
-pub(super) fn read_segments(dir: &Path, node: &Resting) -> Result<OldLog, String> {
+pub(super) fn read_segments(dir: &Path, node: &Resting) -> Result<OldLog, UnreadableLog> {
     old_log(node, open_read_only(&dir.join("log")).map_err(LogError::from).and_then(ClosedLog::read_disk))
 }
 
 /// A directory's log with its archive, or only its segments if its key is not among these.
-pub(super) fn read_log(dir: &Path, node: &Resting, keys: &WrappingKeys) -> Result<OldLog, String> {
+pub(super) fn read_log(dir: &Path, node: &Resting, keys: &WrappingKeys) -> Result<OldLog, UnreadableLog> {
     match key::unlock(dir, keys) {
         Ok(key) => {
             let folder = cipher::folder(DirFolder::new(dir), key.as_ref());
@@ -44,7 +55,7 @@ pub(super) fn read_log(dir: &Path, node: &Resting, keys: &WrappingKeys) -> Resul
             old_log(node, tracing::dispatcher::with_default(&tracing::Dispatch::none(), read))
         }
         Err(error) if matches!(error.locked(), Some(key::Locked::Key(_))) => read_segments(dir, node),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -98,8 +109,8 @@ pub(super) async fn unread_in(
             let why = match identity::cluster_and_epoch_of(&dir) {
                 Err(error) => Some(error.to_string()),
                 Ok((cluster, epoch)) if owner_of(all, &cluster, epoch).is_some() => {
-                    let node = Resting::find(&dir).map_err(|error| error.to_string());
-                    node.and_then(|node| read_log(&dir, &node, keys)).err()
+                    let node = Resting::find(&dir).map_err(UnreadableLog::from);
+                    node.and_then(|node| read_log(&dir, &node, keys)).err().map(|why| why.to_string())
                 }
                 Ok((cluster, Epoch { number, .. })) => {
                     let why = format!(

@@ -28,7 +28,7 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::members::{calls, change_all, changes};
 use crate::common::output::{notice, notify, print};
 use crate::common::views::ask_all;
-use crate::recovery::ends::{is_whole, read_log, read_segments};
+use crate::recovery::ends::{UnreadableLog, is_whole, read_log, read_segments};
 
 /// Arguments of `tercet rejoin`.
 #[derive(Debug, Args)]
@@ -191,9 +191,9 @@ async fn fence_and_record(
     client: &Client,
     dir: &Path,
     old: &mut Resting,
-    log: Result<OldLog, String>,
+    log: Result<OldLog, UnreadableLog>,
 ) -> Result<Option<String>, Failure> {
-    let unread = |why: &String| {
+    let unread = |why: &UnreadableLog| {
         notify(
             Notice::OldDirectory,
             &format!("the old log cannot be read, so its end is not recorded: {why}"),
