@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use tercet_backup::{BackupError, ClusterId, EpochName, Log, Memory, Repository, Unit, View, Writer};
+use tercet_datadir::codec::{CUTS, TAG_BLANK, TAG_PROPOSAL};
+use tercet_datadir::rebirth::{BlockingLog, Builder, Medium};
 use tercet_ledger::ledger::{Command, ProposalBuilder, ProposalHeader};
 use tercet_proto::topology::Topology;
-use tercet_replica::raft::codec::{CUTS, TAG_BLANK, TAG_PROPOSAL};
-use tercet_replica::rebirth::{BlockingLog, Builder, Medium};
 use tercet_storage::archive::{Archive, Limits};
 use tercet_storage::cipher::{Key, WrappingKeys};
 use tercet_storage::disk::{Disk as _, SimDisk};

@@ -1,7 +1,7 @@
 //! The backup as one more old log: its records of an abandoned epoch, copied into a scratch log.
 //!
-//! Invariants: the backup is only read; the copy counts as no voter's disk, so it never
-//! makes an entry `not_acknowledged`; a lost record keeps its place in the copy, and is named.
+//! Invariants: the backup is only read; the copy counts as no voter's disk, so it never makes an entry `not_acknowledged`; a lost
+//! record keeps its place in the copy, and is named.
 
 mod epochs;
 
