@@ -2,7 +2,10 @@
 //!
 //! Invariants: one wrong clock among three or more changes nothing; of two that differ the earlier counts, so a point claims too little.
 
+use std::ops::RangeInclusive;
+
 use crate::point::Point;
+use crate::repository::now_us;
 
 /// Clocks that differ by no more are taken to agree.
 const TOLERANCE_US: i64 = 2_000_000;
@@ -30,6 +33,12 @@ impl Point {
     pub fn is_dated_after(&self, now_us: i64) -> bool {
         self.time_us() > now_us.saturating_add(TOLERANCE_US)
     }
+}
+
+/// By how much a node's clock is at least ahead of this one, or behind it. `ask` gives the range in which it was while it answered.
+pub async fn offset_us(ask: impl Future<Output = Option<RangeInclusive<i64>>>) -> Option<i64> {
+    let (asked_us, read) = (now_us(), ask.await?);
+    Some(read.start().saturating_sub(now_us()).max(0) + read.end().saturating_sub(asked_us).min(0))
 }
 
 #[cfg(test)]

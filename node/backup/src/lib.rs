@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A [`Store`] holds the backups of any number of clusters. A [`Writer`] fills one from a [`Log`]. A [`Repository`] reads, verifies and
-//! prunes one. All calls block, and may be made from any thread.
+//! prunes one. [`cluster`] has the log of a running cluster. All calls block, and may be made from any thread.
 //!
 //! Invariants: a point is written after its objects, and holds a prefix of its epoch's log in each group; an intact object is never
 //! changed, so several writers do no harm; a wrong key changes nothing; damage is named, and never returned as records.
@@ -17,6 +17,7 @@
 mod check;
 mod checkpoint;
 mod clock;
+pub mod cluster;
 mod combined;
 mod copier;
 mod error;
@@ -44,7 +45,7 @@ mod verify;
 mod writer;
 
 pub use checkpoint::{Checkpoint, CheckpointName, Lent, Part, Piecewise, Size, StateFile, is_due};
-pub use clock::correction_us;
+pub use clock::{correction_us, offset_us};
 pub use copier::Written;
 pub use error::{BackupError, Damage, Fault};
 pub use keys::{Rewrapped, rewrap};

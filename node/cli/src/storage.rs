@@ -2,7 +2,6 @@
 
 pub(crate) mod archive;
 pub(crate) mod backup;
-pub(crate) mod dating;
 pub(crate) mod inspect;
 pub(crate) mod migrate;
 pub(crate) mod restore;

@@ -7,10 +7,8 @@ mod deep;
 mod forget;
 mod list;
 mod nodes;
-mod offloaded;
 mod prune;
 mod run;
-mod sources;
 mod verify;
 mod words;
 

@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use tercet_backup::cluster::Live;
 use tercet_backup::{BackupError, Store, StoreRequest, View, is_same_url};
 use tercet_recovery::restore::lineage::{origin_of, predecessor};
 use tercet_storage::cipher::{Key, KeyId, WrappingKeys};
-
-use super::nodes::Live;
 
 /// A directory's path without links, as far as it exists. Any other URL stays as it is.
 fn resolved(url: &str) -> String {

@@ -1,38 +1,18 @@
-//! Takes the checkpoints that are due from the nodes, and stores them. All calls block.
-//!
-//! Invariants: all of a checkpoint comes from one node, in one epoch; the node that gave the last one is asked first, because the store has
-//! most of its tables.
+//! When `tercet backup run` takes checkpoints, and the thread on which it does.
 
-use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use prost::Message as _;
-use tercet_backup::{
-    BackupError, Checkpoint, CheckpointName, ClusterId, EpochName, Log as _, Repository, Size, StateFile,
-    Store, Unit, View, is_due,
-};
+use tercet_backup::BackupError;
+use tercet_backup::cluster::Taker;
 use tercet_clearing::Notice;
-use tercet_datadir::rows::table_name;
-use tercet_proto::v1;
-use tercet_proto::v1::read_checkpoint_request::Step;
-use tercet_storage::archive::{TermSpan, UnitId};
-use tercet_storage::cipher::WrappingKeys;
-use tercet_storage::table::TableId;
-use tercet_storage::{GroupId, LogRecord};
 
-use super::nodes::{Live, Nodes};
-use super::offloaded::units_to_cover;
 use crate::common::exit::Failure;
 use crate::common::output::{notify, printable};
 
-/// A node writes its own checkpoint before it offers one.
-const MAKE_LIMIT: Duration = Duration::from_secs(300);
 /// After a checkpoint the next one waits so many times as long as it has taken.
 const REST_FACTOR: u32 = 10;
-/// For so long a store is believed to have the checkpoints that it had.
-const BELIEVED: Duration = Duration::from_secs(600);
 /// The pause after a checkpoint that has failed.
 const CHECKPOINT_PAUSE: Duration = Duration::from_secs(60);
 
@@ -48,161 +28,29 @@ pub(super) enum When {
     Never,
 }
 
-/// A checkpoint that was stored.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Taken {
-    pub(super) name: CheckpointName,
-    pub(super) bytes: u64,
+/// Returns whether it has stored any.
+pub(super) fn take_due(taker: &mut Taker, when: When, is_single_run: bool) -> Result<bool, BackupError> {
+    if when == When::Never { Ok(false) } else { taker.take_due(when == When::Always, is_single_run) }
 }
 
-/// What an offer would be in the store. None: it is malformed.
-fn checkpoint_of(
-    offer: &v1::CopyOffer,
-    view: &View,
-    (node, entries): (&str, u64),
-    origin: LogRecord,
-) -> Option<Checkpoint> {
-    let (mut terms, mut first) = (Vec::new(), 0);
-    for end in &offer.terms {
-        terms.push(TermSpan { term: end.term, first, last: end.index });
-        first = end.index.checked_add(1).filter(|next| *next > first)?;
-    }
-    let index = first.checked_sub(1)?;
-    let unit = |unit: &v1::OfferedUnit| {
-        Some(Unit { first: unit.first, last: unit.last, id: UnitId::from_slice(&unit.id)? })
-    };
-    let table = |table: &v1::OfferedTable| {
-        Some(StateFile {
-            id: u128::from_be_bytes(table.id[..].try_into().ok()?),
-            bytes: table.bytes,
-            since: index,
-        })
-    };
-    Some(Checkpoint {
-        name: CheckpointName { index, epoch: view.epoch, group: offer.group },
-        taken_us: view.time_us,
-        entries,
-        node: node.to_owned(),
-        rows: StateFile { id: 0, bytes: offer.rows_bytes, since: index },
-        tables: offer.tables.iter().map(table).collect::<Option<_>>()?,
-        units: offer.units.iter().map(unit).collect::<Option<_>>()?,
-        terms,
-        origin,
-    })
-}
-
-/// Takes a group's checkpoint, unless `newest` is of the present state.
-fn take(
-    (repository, newest): (&Repository, Option<&Checkpoint>),
-    (view, live): (&View, &mut Live<'_>),
-    group: GroupId,
-) -> Result<Option<Taken>, BackupError> {
-    let reader = repository.key_ids().first().map_or(0, |id| u64::from_be_bytes(id.0));
-    let request =
-        |step: Step| v1::ReadCheckpointRequest { group, step: step.into(), reader, ..Default::default() };
-    let applied_min = live.goal(group, 0)?.0.index;
-    if newest.is_some_and(|newest| newest.name.index >= applied_min) {
-        return Ok(None);
-    }
-    let origin = live.read(group, 0, 0)?.swap_remove(0);
-    newest.iter().for_each(|newest| live.prefer(group, &newest.node));
-    let attempt = |live: &Live<'_>, endpoint: &str| {
-        let make = v1::ReadCheckpointRequest { applied_min, ..request(Step::Make) };
-        let (made, node) = (live.checkpoint_step(endpoint, make, Some(MAKE_LIMIT))?, live.name_of(endpoint));
-        let offer = v1::CopyOffer::decode(made.offer).unwrap_or_default();
-        let checkpoint = checkpoint_of(&offer, view, (node, made.entries), origin.clone());
-        let checkpoint =
-            checkpoint.ok_or_else(|| BackupError::Source(format!("{node} has made a malformed offer")))?;
-        let mut read = |table: Option<TableId>, offset| {
-            let name = table.map_or_else(|| format!("{}.rows", offer.id), table_name);
-            let read = v1::ReadCheckpointRequest { offer: offer.id, name, offset, ..request(Step::Read) };
-            Ok(live.checkpoint_step(endpoint, read, None)?.piece)
-        };
-        let name = checkpoint.name;
-        let bytes = repository.store_checkpoint(checkpoint, (newest, offer.rows_crc), &mut read);
-        // An offer that is not released expires.
-        drop(live.checkpoint_step(endpoint, request(Step::Release), None));
-        match bytes {
-            Err(error @ BackupError::Source(_)) => Err(BackupError::Source(format!("{node}: {error}"))),
-            // Another node does not help if the store fails.
-            stored => Ok(stored.map(|bytes| Some(Taken { name, bytes }))),
-        }
-    };
-    live.ask_any(group, attempt)?
-}
-
-/// Takes the checkpoints of one store.
-pub(super) struct Taker {
-    nodes: Nodes,
-    store: Store,
-    keys: WrappingKeys,
-    taken: mpsc::Sender<Taken>,
-    /// Each group's newest checkpoint, and when the store was asked for it. That lists all its files, so it is not done in every round.
-    known: BTreeMap<(ClusterId, EpochName, GroupId), (Option<Checkpoint>, Instant)>,
-}
-
-impl Taker {
-    pub(super) fn new(
-        nodes: Nodes,
-        (store, keys): (&Store, &WrappingKeys),
-        taken: mpsc::Sender<Taken>,
-    ) -> Self {
-        Self { nodes, store: store.clone(), keys: keys.clone(), taken, known: BTreeMap::new() }
-    }
-
-    /// Returns whether it has stored any.
-    pub(super) fn take_due(&mut self, when: When, is_single_run: bool) -> Result<bool, BackupError> {
-        if when == When::Never {
-            return Ok(false);
-        }
-        let (view, mut live) = self.nodes.look()?;
-        self.known.retain(|_, (_, asked)| asked.elapsed() < BELIEVED);
-        let mut has_stored = false;
-        for group in 0..view.groups {
-            let ask = || v1::ReadCheckpointRequest { group, ..Default::default() };
-            let asked = live.ask_any(group, |live, endpoint| live.checkpoint_step(endpoint, ask(), None))?;
-            let (size, key) = (
-                Size { entries: asked.entries, last_hole: asked.last_hole },
-                (view.cluster, view.epoch, group),
-            );
-            let to_cover = units_to_cover(&live.answers, group, is_single_run);
-            let is_wanted = |newest: &Option<Checkpoint>| {
-                let covered = newest.as_ref().map_or(0, |newest| newest.units.len() as u64);
-                when == When::Always || covered < to_cover || is_due(newest.as_ref(), size, view.time_us)
+/// Works on a thread of its own, whenever it is woken.
+pub(super) fn run_beside(mut taker: Taker, when: When) -> Result<mpsc::SyncSender<()>, Failure> {
+    let (wake, woken) = mpsc::sync_channel(0);
+    let work = move || {
+        for () in woken {
+            let began = Instant::now();
+            let pause = match take_due(&mut taker, when, false) {
+                Ok(_) => began.elapsed() * REST_FACTOR,
+                Err(error) => {
+                    notify(Notice::BackupPending, &no_checkpoint(&error));
+                    CHECKPOINT_PAUSE
+                }
             };
-            if self.known.get(&key).is_some_and(|(newest, _)| !is_wanted(newest)) {
-                continue;
-            }
-            let repository = Repository::open(&self.store, view.cluster, &self.keys)?;
-            let newest = repository.newest_checkpoint(view.epoch, group)?;
-            if !is_wanted(&newest) {
-                self.known.insert(key, (newest, Instant::now()));
-            } else if let Some(taken) = take((&repository, newest.as_ref()), (&view, &mut live), group)? {
-                has_stored = self.taken.send(taken).is_ok();
-            }
+            std::thread::sleep(pause);
         }
-        Ok(has_stored)
-    }
-
-    /// Works on a thread of its own, whenever it is woken.
-    pub(super) fn run_beside(mut self, when: When) -> Result<mpsc::SyncSender<()>, Failure> {
-        let (wake, woken) = mpsc::sync_channel(0);
-        let work = move || {
-            for () in woken {
-                let began = Instant::now();
-                let pause = match self.take_due(when, false) {
-                    Ok(_) => began.elapsed() * REST_FACTOR,
-                    Err(error) => {
-                        notify(Notice::BackupPending, &no_checkpoint(&error));
-                        CHECKPOINT_PAUSE
-                    }
-                };
-                std::thread::sleep(pause);
-            }
-        };
-        let thread = std::thread::Builder::new().name("checkpoints".into()).spawn(work);
-        thread.map(|_| wake).map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))
-    }
+    };
+    let thread = std::thread::Builder::new().name("checkpoints".into()).spawn(work);
+    thread.map(|_| wake).map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))
 }
 
 pub(super) fn no_checkpoint(error: &BackupError) -> String {

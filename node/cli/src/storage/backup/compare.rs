@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use tercet_backup::cluster::Live;
 use tercet_backup::{BackupError, Holes, Log as _, Point, Repository, View, name_records};
 use tercet_proto::v1::BackupStatus;
 use tercet_recovery::restore::dating::last_recorded_us;
 
-use super::nodes::Live;
 use crate::common::output::{counted, utc};
 
 /// The age that is allowed if no node knows when the next point is due.

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 use tercet_backup::StoreRequest;
 
-use super::nodes::Nodes;
+use super::nodes::connect;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{print, printable};
@@ -37,7 +37,7 @@ pub(crate) struct ForgetArgs {
 }
 
 pub(super) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
-    let mut nodes = Nodes::new(&args.endpoint)?;
+    let mut nodes = connect(&args.endpoint)?;
     let (view, live) = nodes.look()?;
     let store = printable(&args.store);
     let (request, known, result) = if args.replaced {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
+use tercet_backup::cluster::{Nodes, Taken, Taker};
 use tercet_backup::{
     BackupError, ClusterId, Damage, Round, Settings, Store, StoreRequest, View, Writer, Written,
 };
@@ -19,8 +20,8 @@ use tercet_storage::cipher::WrappingKeys;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::begin;
-use super::checkpoints::{Taken, Taker, When, no_checkpoint};
-use super::nodes::Nodes;
+use super::checkpoints::{When, no_checkpoint, run_beside, take_due};
+use super::nodes::connect;
 use super::words::{damage_json, lost_records, named, point_json, point_text};
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
@@ -163,16 +164,16 @@ impl Runner {
             keys.all()?;
         }
         let (sender, taken) = mpsc::channel();
-        let taker = Taker::new(Nodes::new(&args.endpoint)?, (&store, &keys), sender);
+        let taker = Taker::new(connect(&args.endpoint)?, &store, &keys, sender);
         let checkpoints = if args.once || args.repair {
             Checkpoints::Here(Box::new(taker))
         } else {
-            Checkpoints::Beside(taker.run_beside(args.checkpoint)?)
+            Checkpoints::Beside(run_beside(taker, args.checkpoint)?)
         };
         Ok(Self {
             taken,
             checkpoints,
-            nodes: Nodes::new(&args.endpoint)?,
+            nodes: connect(&args.endpoint)?,
             url: store.url().to_owned(),
             writer: Writer::new(store.clone(), keys.clone(), CUTS)
                 .with_agreed_time()
@@ -267,7 +268,7 @@ impl Runner {
         } else {
             self.args.checkpoint
         };
-        match taker.take_due(when, true) {
+        match take_due(taker, when, true) {
             Ok(true) => {}
             Ok(false) => return Ok((view, first)),
             Err(error) if self.args.checkpoint == When::Always || !unbridged.is_empty() => return Err(error),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
+use tercet_backup::cluster::{Live, Nodes};
 use tercet_backup::{BackupError, Damage, Repository, Verified, View};
 use tercet_clearing::Notice;
 use tercet_clearing::overrides::Doubt;
@@ -15,7 +16,7 @@ use tercet_proto::v1::BackupStatus;
 
 use super::compare::compare;
 use super::deep::check_point;
-use super::nodes::{Live, Nodes};
+use super::nodes::connect;
 use super::words::{damage_json, lost_records, named, point_json, point_text, span};
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
@@ -80,7 +81,7 @@ struct Report {
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let (store, keys, given) = (args.store.store()?, args.keys.load(), args.anyway.given()?);
-    let mut nodes = (!args.offline).then(|| Nodes::new(&args.endpoint)).transpose()?;
+    let mut nodes = (!args.offline).then(|| connect(&args.endpoint)).transpose()?;
     let mut live = nodes.as_mut().map(Nodes::look).transpose().map_err(|error| {
         Failure::from(error).while_doing(
             "the backup cannot be compared with its cluster, and only --offline does without that",

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, stream};
+use tercet_backup::offset_us;
 use tercet_backup::{ClusterId, EpochName, PointName, correction_us, is_same_url};
 use tercet_ledger::epoch::Record;
 use tercet_ledger::ledger::{Journal, Ledger};
@@ -22,7 +23,6 @@ use crate::common::connect::present_epoch;
 use crate::common::exit::Failure;
 use crate::common::replicas::entry_at;
 use crate::common::views::gather;
-use crate::storage::dating::offset_us;
 
 const SECOND_US: i64 = 1_000_000;
 /// How long a node gets to tell its clock.

@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use tercet_datadir::epoch::Standing;
+use tercet_proto::roles::Standing;
 use tercet_proto::v1;
 
 /// From this silence on, a node may be cut off.
@@ -15,11 +15,12 @@ const LAG_RECORDS: u64 = 1_000;
 
 /// A node that has answered.
 #[derive(Debug, Clone)]
-pub(super) struct Answer {
+pub struct Answer {
     pub(super) endpoint: String,
     /// Whether the operator has named it.
     pub(super) is_named: bool,
-    pub(super) status: v1::NodeStatus,
+    /// What it has said.
+    pub status: v1::NodeStatus,
 }
 
 /// How a group is read.

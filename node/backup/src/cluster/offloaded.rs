@@ -1,10 +1,10 @@
 //! Finds in the nodes' statuses which units a backup may hold the only copy of. Pure.
 
-use tercet_backup::Offloaded;
 use tercet_proto::v1;
 use tercet_storage::GroupId;
 
 use super::sources::{Answer, members};
+use crate::Offloaded;
 
 /// The members that offload, each with its archive of a group.
 fn archives(
