@@ -10,9 +10,9 @@ use tercet_iso20022::write::xml::account_id;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 
 use super::entry;
-use super::item::FileError;
+use super::error::FileError;
+use super::error::{at_line, unreadable};
 use super::item::{Claim, Edge, Item, Source, StatedBalance, shifted, signed, widened};
-use super::item::{at_line, unreadable};
 use super::names::{Names, Party};
 use super::summary::{self, Tally};
 use super::unchecked::{Reason, Unchecked};

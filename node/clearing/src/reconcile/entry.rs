@@ -6,10 +6,10 @@ use tercet_iso20022::message::{Direction, Message, StatedDate, Transaction, mino
 use tercet_iso20022::read::statement::Element;
 use tercet_proto::canonical::CurrencySpec;
 
+use super::error::FileError;
+use super::error::at_line;
 use super::facts::NEXT_NAME;
-use super::item::FileError;
 use super::item::Kind;
-use super::item::at_line;
 use super::item::money;
 use super::item::{Fact, Field, Role};
 use super::item::{Item, Mismatch, References, Source, signed};

@@ -245,33 +245,6 @@ pub fn money(amount: i128, currency: CurrencySpec) -> String {
     format!("{} {}", format_amount(amount, currency.digits.into()), currency.code_text())
 }
 
-/// Why a file is refused. The message names the line, but not the file.
-#[derive(Debug, thiserror::Error)]
-pub enum FileError {
-    /// It is no valid XML or table.
-    #[error("{0}")]
-    Unreadable(String),
-    #[error("line {line}: {what}")]
-    AtLine { line: u32, what: String },
-    #[error("it has no Stmt and no Ntfctn")]
-    NoStatement,
-    /// `found` has the first of its accounts.
-    #[error("it has no account {}, but {}", quote(account), quote_all(found))]
-    NoSuchAccount { account: String, found: Vec<String> },
-}
-
-fn quote_all(names: &[String]) -> String {
-    names.iter().map(|name| quote(name)).collect::<Vec<_>>().join(", ")
-}
-
-pub(super) fn unreadable(error: impl ToString) -> FileError {
-    FileError::Unreadable(error.to_string())
-}
-
-pub(super) fn at_line(line: u32, what: &str) -> FileError {
-    FileError::AtLine { line, what: what.to_owned() }
-}
-
 /// How an item differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_iso20022::write::xml::{account_id, is_bic, member_id};
 use tercet_proto::text::spelling::plain_form;
 
-use super::item::FileError;
+use super::error::FileError;
 
 /// Whom a name stands for, seen from one account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,11 +10,11 @@ use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::text::quote;
 
 use super::columns::*;
+use super::error::FileError;
+use super::error::{at_line, unreadable};
 use super::facts::opposite;
-use super::item::FileError;
 use super::item::{Claim, Edge, Item, References, Source, StatedBalance, widened};
 use super::item::{Fact, Field, Role};
-use super::item::{at_line, unreadable};
 use super::names::Names;
 use super::totals;
 use super::unchecked::Reason;

@@ -8,9 +8,9 @@ use tercet_iso20022::table::{self, DecimalMark, Options, Table, TableError};
 use tercet_proto::canonical::CurrencySpec;
 
 use super::columns::columns;
-use super::item::FileError;
+use super::error::FileError;
+use super::error::{at_line, unreadable};
 use super::item::Source;
-use super::item::{at_line, unreadable};
 use super::names::Names;
 use super::{camt, rows};
 
