@@ -18,10 +18,12 @@ pub enum Error {
     Replay(#[from] SalvageError),
     #[error("your certificate may not read journal {0}")]
     HiddenJournal(String),
-    #[error("no lost entry is named {0:?}")]
+    #[error("no lost entry in these sources is named {0:?}")]
     UnknownEntry(String),
     #[error("several lost histories have the seqs {0:?}")]
     AmbiguousSeqs(String),
+    #[error("the journals {} have lost entries of {name:?}", journals.join(", "))]
+    AmbiguousFile { name: String, journals: Vec<String> },
     #[error("there is no {0:?}")]
     UnknownHistory(String),
     #[error(

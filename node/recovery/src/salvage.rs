@@ -3,7 +3,8 @@
 //! | file | purpose |
 //! |---|---|
 //! | `order`, `output` | what a salvage is told, and what it tells |
-//! | `selection` | names entries by their seqs or their file |
+//! | `selection`, `named` | name entries by their seqs or their file, and find the histories that have the named entries |
+//! | `leave` | the decisions to leave entries out, as the cluster keeps them (pure) |
 //! | `sources`, `forks`, `parting` | sort the logs by epoch and branch, replay them, and find where the cluster parts from them |
 //! | `backup` | finds a backup's abandoned epochs, and makes a log of each |
 //! | `coverage` | says whether the logs can lack entries, and what that verdict rests on |
@@ -11,6 +12,7 @@
 //! | `present` | looks the lost entries up in the cluster |
 //! | `outcome` | compares what the two histories have made of an entry (pure) |
 //! | `sent` | finds what was settled, sealed, delivered or shown without a receipt (pure) |
+//! | `restrictions` | finds what a lost freeze or limit would have refused (pure) |
 //! | `survey` | judges all lost entries, request by request |
 //! | `list` | reports the entries, and books none |
 //! | `decide`, `book`, `tally`, `close` | what needs a decision (pure), the appends, their result, and the report to the cluster |
@@ -28,13 +30,16 @@ mod close;
 mod coverage;
 mod decide;
 mod forks;
+mod leave;
 mod list;
+mod named;
 mod order;
 mod outcome;
 mod output;
 mod parting;
 mod present;
 mod repeat;
+mod restrictions;
 mod selection;
 mod sent;
 mod sources;
@@ -101,10 +106,12 @@ impl<'a> Salvage<'a> {
         &self.chosen
     }
 
-    /// Whether the directories of a history are read. A chosen history may have lost entries that were salvaged from an earlier one.
+    /// Whether the directories of a history are read. A chosen history may have lost entries that were salvaged from an earlier one, and a
+    /// closed one may have those that the order names.
     pub fn wants(&self, owner: usize) -> bool {
         self.chosen.contains(&owner)
             || self.order.book && self.all[owner].was_booked() && self.chosen.last() > Some(&owner)
+            || self.order.names_entries() && self.all[owner].is_tracked && self.order.scope.may_choose(owner)
     }
 
     /// Whether the backup is read for a history. Only where disks were lost can it have been an earlier history's last source.
@@ -190,19 +197,16 @@ impl<'a> Salvage<'a> {
     ) -> Result<u64, Error> {
         let Self { client, order, all, .. } = *self;
         assert!(order.book, "the sources were chosen for a list");
-        let chosen = self.chosen.clone();
-        self.with_replayed(sources, async |branches, coverages| {
-            branches.iter().try_for_each(|branch| output.tell(Event::Replayed(branch)))?;
-            let mut selected = Vec::new();
-            for selection in order.leave_selected.iter().filter(|_| !chosen.is_empty()) {
-                let of_chosen = branches.iter().filter(|branch| chosen.contains(&branch.source.owner));
-                selected.extend(selection.resolve(of_chosen)?);
-            }
-            close::Run { client, order, all, branches, coverages, unreadable, selected: &selected }
-                .book_all(&chosen, output)
-                .await
-        })
-        .await
+        let mut chosen = self.chosen.clone();
+        let unfinished = self
+            .with_replayed(sources, async |branches, coverages| {
+                branches.iter().try_for_each(|branch| output.tell(Event::Replayed(branch)))?;
+                let mut run = close::Run::new(client, order, all, (branches, coverages), unreadable);
+                run.book_all(&mut chosen, output).await
+            })
+            .await;
+        self.chosen = chosen;
+        unfinished
     }
 
     /// The number of entries and changes in closed histories that [`Self::book`] would book or ask about. It changes nothing. An entry is not counted
@@ -211,7 +215,7 @@ impl<'a> Salvage<'a> {
         let Self { client, order, all, .. } = *self;
         let chosen = self.chosen.clone();
         self.with_replayed(sources, async |branches, coverages| {
-            let run = close::Run { client, order, all, branches, coverages, unreadable: &[], selected: &[] };
+            let run = close::Run::new(client, order, all, (branches, coverages), &[]);
             let mut count = 0;
             for owner in chosen {
                 count += run.overlooked(owner).await?.iter().filter(|entry| !entry.is_unlikely).count();

@@ -136,6 +136,8 @@ impl Recovery<'_> {
             self.prepare().await?;
         } else if flag == "--accept" && self.told.was_instructed(entry) {
             order.accept.push(entry.clone());
+        } else if why.contains("may have shown it") && !self.script.has_geo_journals() {
+            order.accept.push(entry.clone());
         } else if flag == "--rebook" && self.has_given_up {
             order.rebook = true;
         } else if !self.gather(all, history) {

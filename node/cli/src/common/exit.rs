@@ -224,6 +224,9 @@ impl From<RecoveryError> for Failure {
             RecoveryError::AmbiguousSeqs(_) => Self::input(format!(
                 "{error}; name one with --history, or write JOURNAL:KEY. Nothing was booked"
             )),
+            RecoveryError::AmbiguousFile { .. } => {
+                Self::input(format!("{error}; write JOURNAL=FILE for each that is meant. Nothing was booked"))
+            }
             RecoveryError::UnknownHistory(_) => {
                 Self::input(format!("--history: {error}; `tercet recovery status` lists them"))
             }

@@ -94,8 +94,8 @@ pub(crate) struct SalvageArgs {
     #[arg(long, value_name = "JOURNAL:KEY", requires = "book")]
     accept: Vec<String>,
     /// Leaves entries out, uses up their keys, and records that decision: JOURNAL:KEY, whose KEY may end with *; JOURNAL#SEQ or
-    /// JOURNAL#FIRST-LAST, with the seqs of the lost history; the path of a file that was imported; or a lost change to the cluster. May be
-    /// given several times
+    /// JOURNAL#FIRST-LAST, with the seqs of the lost history; the path of a file that was imported, or JOURNAL=FILE; or a lost change to
+    /// the cluster. May be given several times
     #[arg(long, value_name = "ENTRIES", requires_all = ["book", "reason"])]
     leave: Vec<String>,
     /// With --leave: why
@@ -270,16 +270,21 @@ async fn order_of(client: &Client, args: &SalvageArgs, all: &[Abandoned]) -> Res
 
 /// The entries that a value of `--leave` selects. None: it names them by their keys.
 fn selection(text: &str) -> Result<Option<Selection>, Failure> {
-    if !Path::new(text).is_file() {
-        return Ok(Selection::seqs(text));
-    }
-    let contents = Contents::read(Path::new(text)).map_err(|failure| {
+    let (journal, name) = match text.split_once('=') {
+        _ if Path::new(text).is_file() => (None, text),
+        Some((journal, name)) if !journal.contains(':') && Path::new(name).is_file() => (Some(journal), name),
+        _ => return Ok(Selection::seqs(text)),
+    };
+    let contents = Contents::read(Path::new(name)).map_err(|failure| {
         Failure::input(format!(
             "--leave: {}. Name its entries as JOURNAL#FIRST-LAST instead",
             failure.message
         ))
     })?;
-    Ok(Some(Selection::File(text.to_owned(), contents)))
+    Ok(Some(match journal {
+        Some(journal) => Selection::FileIn { journal: journal.to_owned(), name: name.to_owned(), contents },
+        None => Selection::File(name.to_owned(), contents),
+    }))
 }
 
 /// The position of the history that a certificate's takeover has abandoned.

@@ -20,7 +20,7 @@ use super::outcome::{Judge, all_rules, is_rejection, name_of, sets_timeout};
 use super::output::Output;
 use super::repeat::{by_hand, has_same_positions, is_step, settlement_of};
 use super::survey::{Line, survey};
-use super::tally::{LeftOut, Tally};
+use super::tally::Tally;
 use super::tombstones;
 use crate::control::Control;
 use crate::error::Error;
@@ -127,11 +127,8 @@ impl Pass<'_> {
         let entries = request.len();
         for (mut line, action) in request.into_iter().zip(actions) {
             self.tally.present += u64::from(action == Action::Present);
-            self.tally.left.extend((action == Action::Leave).then(|| LeftOut {
-                name: name_of(&line.old),
-                seq: line.old.salvaged.seq,
-                recorded_at_us: Some(line.old.recorded_at_us),
-            }));
+            self.tally.left.extend((action == Action::Leave).then(|| name_of(&line.old)));
+            self.tally.accepted.extend(self.decisions.accepted(&line, &action));
             let (list, pending) = match action {
                 Action::Ask(pending) if is_step && is_early => (&mut self.tally.waiting, pending),
                 Action::Ask(pending) => (&mut self.tally.undecided, pending),
@@ -319,7 +316,7 @@ pub(super) async fn book(
         };
         survey(client, groups, async |request, journal, judge| pass.take(request, journal, judge).await)
             .await?;
-        let Tally { booked, tombstones, present, left, undecided, waiting, lines, .. } = pass.tally;
+        let Tally { booked, tombstones, present, left, accepted, undecided, waiting, lines, .. } = pass.tally;
         total.booked += booked;
         total.tombstones += tombstones;
         let put_off = pass.put_off.unwrap_or_default();
@@ -335,6 +332,7 @@ pub(super) async fn book(
         } else if booked + tombstones == 0 {
             total.present += present;
             total.left.extend(left);
+            total.accepted.extend(accepted);
             total.undecided.extend(undecided);
             total.waiting.extend(waiting);
             total.lines.extend(lines);

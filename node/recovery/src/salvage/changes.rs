@@ -16,12 +16,13 @@ use tercet_proto::topology::{Agreed, differences};
 use tercet_proto::v1;
 use tercet_proto::v1::salvage_report::Pending;
 
+use super::leave::matches;
 use crate::abandoned::recovery;
 use crate::control::Control;
 use crate::error::Error;
 
 /// The beginning of a change's name. No journal can have that name.
-pub(super) const CLUSTER: &str = "_cluster:";
+const CLUSTER: &str = "_cluster:";
 
 /// Maximum number of differences that are named.
 const NAMED_MAX: usize = 5;
@@ -32,6 +33,11 @@ pub struct Change<'h> {
     pub setting: Setting<'h>,
     pub group: u32,
     index: u64,
+}
+
+/// A pattern for all entries does not extend to changes of the cluster.
+pub(super) fn names_change(pattern: &str, name: &str) -> bool {
+    pattern.starts_with(CLUSTER) && matches(pattern, name)
 }
 
 /// The file in which the caller saves a lost access table, so that the pending command can apply it.

@@ -3,7 +3,8 @@
 //! Histories are booked from the newest to the oldest, because a newer one continues from what the cluster has, and may hold entries that
 //! were salvaged from an older one before.
 //!
-//! Invariant: evidence against a verdict is recorded before anything is booked or closed, so a run that is killed leaves no false verdict.
+//! Invariants: evidence against a verdict, and what the order leaves out, are recorded before anything is booked or closed, so a run that is
+//! killed leaves no false verdict and loses no decision; a report follows a pass that has known the cluster's newest decisions.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -15,57 +16,80 @@ use tercet_proto::v1::old_end::State as EndState;
 use tercet_proto::v1::salvage_report::Left;
 
 use super::book::{Missing, book, missing};
-use super::changes::{CLUSTER, Change, lost_changes};
+use super::changes::{Change, lost_changes, names_change};
 use super::coverage::Coverage;
-use super::decide::{Decisions, covers, matches, transaction_named, was_passed_over};
+use super::decide::{Decisions, transaction_named, was_passed_over};
+use super::leave::{Flags, Lost, is_same_decision};
+use super::named;
 use super::order::Order;
-use super::outcome::name_of;
 use super::output::{Event, Output};
-use super::sources::{Replayed, left_out, lost_records};
+use super::sources::{Replayed, left_in_old_logs, left_out, lost_records};
 use super::survey::lost_entries;
-use super::tally::{LeftOut, Tally};
-use crate::abandoned::{Abandoned, BACKUP, UNREADABLE};
+use super::tally::Tally;
+use crate::abandoned::{Abandoned, BACKUP, UNREADABLE, recovery};
 use crate::control::Control;
 use crate::error::Error;
 
 /// Maximum number of undecided entries and of gaps in a report.
 const REPORTED_MAX: usize = 20;
 
-/// Maximum number of entries that one decision records by name. For more, it records its patterns and the time of those entries.
-const NAMED_MAX: usize = 200;
-
 /// The journals and transactions that a later history has, too, and that are undecided or left out there.
 type HeldBack = HashSet<(String, String)>;
 
 /// One run that books.
 pub(super) struct Run<'a> {
-    pub(super) client: &'a dyn Control,
+    client: &'a dyn Control,
     pub(super) order: &'a Order,
     pub(super) all: &'a [Abandoned],
     pub(super) branches: &'a [Replayed<'a>],
     /// One for each history.
-    pub(super) coverages: &'a [Coverage],
+    coverages: &'a [Coverage],
     /// The directories whose logs could not be read, each with its history.
-    pub(super) unreadable: &'a [(usize, String)],
-    /// What the order leaves out by seqs or by files.
-    pub(super) selected: &'a [Left],
+    unreadable: &'a [(usize, String)],
+    flags: Flags,
+    /// For each history: the decisions that the cluster or an old log has.
+    recorded: Vec<Vec<Left>>,
+    /// For each history: those that this run has added.
+    added: Vec<Vec<Left>>,
 }
 
 impl<'a> Run<'a> {
-    /// Salvages the histories at the positions `chosen`. Returns the number of histories that are not finished.
+    pub(super) fn new(
+        client: &'a dyn Control,
+        order: &'a Order,
+        all: &'a [Abandoned],
+        (branches, coverages): (&'a [Replayed<'a>], &'a [Coverage]),
+        unreadable: &'a [(usize, String)],
+    ) -> Self {
+        let leave = vec![Left { entries: order.leave.clone(), ..Default::default() }];
+        let flags = Flags { leave, accept: order.accept.clone() };
+        let recorded = all.iter().map(|history| left_out(history, branches)).collect();
+        let added = vec![Vec::new(); all.len()];
+        Self { client, order, all, branches, coverages, unreadable, flags, recorded, added }
+    }
+
+    /// Salvages the histories at the positions `chosen`, and those whose entries the order names. Returns the number of histories that are
+    /// not finished.
     pub(super) async fn book_all(
-        &self,
-        chosen: &BTreeSet<usize>,
+        &mut self,
+        chosen: &mut BTreeSet<usize>,
         output: &mut dyn Output,
     ) -> Result<u64, Error> {
-        if !chosen.is_empty() {
-            self.ensure_names_exist()?;
+        let selected = named::choose(self, chosen)?;
+        self.flags.leave.extend(selected);
+        self.read_decisions().await?;
+        for owner in chosen.iter().copied() {
+            self.added[owner] = self.new_decisions(owner)?;
         }
         let with_lost_ends: Vec<usize> = (0..self.all.len())
             .filter(|owner| self.has_lost_ends(*owner) || self.ends_presumption(*owner))
             .collect();
-        for owner in &with_lost_ends {
-            self.open_again(*owner, 0).await?;
+        let has_added = |owner: &usize| self.all[*owner].is_tracked && !self.added[*owner].is_empty();
+        for owner in (0..self.all.len()).filter(|owner| has_added(owner) || with_lost_ends.contains(owner)) {
+            self.open_again(owner, 0).await?;
+        }
+        if chosen.iter().any(has_added) {
+            output.tell(Event::Decided)?;
         }
         let mut unfinished = 0;
         let mut held_back = HeldBack::new();
@@ -76,32 +100,74 @@ impl<'a> Run<'a> {
                 continue;
             }
             unfinished += u64::from(history.is_open() || with_lost_ends.contains(&owner));
-            let left = left_out(history, self.branches).into_iter().flat_map(|left| left.entries);
+            let left = self.left(owner).into_iter().flat_map(|left| left.entries);
             held_back.extend(left.filter_map(|name| transaction_named(&name)));
         }
         Ok(unfinished)
     }
 
-    /// A mistyped `--leave` would let its entry be booked.
-    fn ensure_names_exist(&self) -> Result<(), Error> {
-        let changes: Vec<String> =
-            (0..self.all.len()).flat_map(|owner| self.changes(owner)).map(|change| change.name()).collect();
-        let leave =
-            self.order.leave.iter().filter(|pattern| !changes.iter().any(|name| names_change(pattern, name)));
-        let mut unmatched: Vec<&String> = self.order.accept.iter().chain(leave).collect();
-        let mut entries = self.branches.iter().flat_map(|branch| lost_entries(&branch.groups));
-        while let Some(&unknown) = unmatched.first() {
-            let name = name_of(&entries.next().ok_or_else(|| Error::UnknownEntry(unknown.clone()))??);
-            unmatched.retain(|pattern| !matches(pattern, &name));
+    /// Reads the decisions again, because another salvage may run beside this one. Returns whether they have changed.
+    async fn read_decisions(&mut self) -> Result<bool, Error> {
+        let mut has_changed = false;
+        for stored in recovery(self.client).await?.histories {
+            if let Some(owner) = self.all.iter().position(|history| history.stored.id == stored.id) {
+                let now = left_out(&Abandoned { stored, ..self.all[owner].clone() }, self.branches);
+                let is_known = |left| self.recorded[owner].contains(left) || self.added[owner].contains(left);
+                has_changed |= !now.iter().all(is_known);
+                self.recorded[owner] = now;
+            }
         }
-        Ok(())
+        Ok(has_changed)
+    }
+
+    /// What the order leaves out of a history beyond the recorded decisions.
+    fn new_decisions(&self, owner: usize) -> Result<Vec<Left>, Error> {
+        let Order { leave, leave_selected, reason, .. } = self.order;
+        if leave.is_empty() && leave_selected.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (earlier, mut entries) = (&self.recorded[owner], Vec::new());
+        for branch in self.branches.iter().filter(|branch| self.is_booked_for(owner, branch)) {
+            for old in lost_entries(&branch.groups) {
+                entries.extend(Some(Lost::from(&old?)).filter(|lost| self.flags.add_to(earlier, lost)));
+            }
+        }
+        let mut decisions = self.flags.decisions(&entries, reason);
+        let is_new = |name: &String| {
+            leave.iter().any(|pattern| names_change(pattern, name))
+                && !earlier.iter().any(|left| left.entries.contains(name))
+        };
+        let entries = Vec::from_iter(self.changes(owner).map(|change| change.name()).filter(is_new));
+        if !entries.is_empty() {
+            decisions.push(Left { entries, reason: reason.clone(), ..Default::default() });
+        }
+        Ok(decisions)
+    }
+
+    /// All decisions about a history.
+    fn left(&self, owner: usize) -> Vec<Left> {
+        let mut all = self.recorded[owner].clone();
+        // Release 0.4.0 has recorded patterns without a time.
+        for left in all.iter_mut().filter(|left| left.through_us == 0) {
+            left.entries.retain(|text| !(text.ends_with('*') && self.order.accept.contains(text)));
+        }
+        all.retain(|left| !left.entries.is_empty() && !self.added[owner].contains(left));
+        all.extend(self.added[owner].iter().cloned());
+        all
+    }
+
+    /// Whether the entries of a branch are booked for the history `owner`. What cannot be read of that history may have been salvaged from
+    /// an earlier one. With fewer disks than then, entries that nobody acknowledged would look possible.
+    pub(super) fn is_booked_for(&self, owner: usize, branch: &Replayed<'_>) -> bool {
+        let (of, has_gaps) = (branch.source.owner, !self.coverages[owner].report.gaps.is_empty());
+        of == owner || of < owner && has_gaps && self.all[of].was_booked() && self.has_earlier_directories(of)
     }
 
     fn branches_of(&self, owner: usize) -> impl Iterator<Item = &'a Replayed<'a>> {
         self.branches.iter().filter(move |branch| branch.source.owner == owner)
     }
 
-    fn changes(&self, owner: usize) -> impl Iterator<Item = Change<'a>> {
+    pub(super) fn changes(&self, owner: usize) -> impl Iterator<Item = Change<'a>> {
         let was_restored = self.all[owner..].iter().any(|history| history.takeover().is_none());
         self.branches_of(owner).flat_map(move |branch| lost_changes(&branch.groups, was_restored))
     }
@@ -127,7 +193,7 @@ impl<'a> Run<'a> {
             .any(|end| self.all[owner].has_not_seen(end))
     }
 
-    /// What was read of a history, and the earlier decisions that this run does not take back.
+    /// What was read of a history, and the decisions about it.
     fn report_of(&self, owner: usize) -> v1::SalvageReport {
         let mut report = self.coverages[owner].report.clone();
         report
@@ -135,12 +201,7 @@ impl<'a> Run<'a> {
             .extend(self.unreadable.iter().filter(|(of, _)| *of == owner).map(|(_, name)| name.clone()));
         report.sources.extend(self.order.has_backup.then(|| BACKUP.to_owned()));
         report.gaps.truncate(REPORTED_MAX);
-        report.left = left_out(&self.all[owner], self.branches);
-        for Left { entries, through_us, .. } in &mut report.left {
-            // Whoever accepts the same pattern means the entries that were found later.
-            entries
-                .retain(|name| !self.order.accept.contains(name) || *through_us > 0 && name.ends_with('*'));
-        }
+        report.left = self.left(owner);
         report
     }
 
@@ -153,15 +214,11 @@ impl<'a> Run<'a> {
 
     /// What people have decided about the entries of a branch, when it is booked for the history `owner`.
     fn decisions(&self, owner: usize, branch: &Replayed<'_>) -> Decisions {
-        let recorded = [owner, branch.source.owner].into_iter().flat_map(|owner| self.report_of(owner).left);
+        let owners = BTreeSet::from([owner, branch.source.owner]);
         Decisions {
             rebook: self.order.rebook,
-            accept: self.order.accept.clone(),
-            leave: recorded
-                .chain([Left { entries: self.order.leave.clone(), ..Default::default() }])
-                .chain(self.selected.iter().cloned())
-                .collect(),
-            selected: self.selected.to_vec(),
+            flags: self.flags.clone(),
+            leave: owners.into_iter().flat_map(|owner| self.left(owner)).collect(),
             is_dropped: self.all[branch.source.owner].has_target() && !self.order.after_target,
             ..Default::default()
         }
@@ -175,16 +232,31 @@ impl<'a> Run<'a> {
         Ok(self.client.record_salvage(request).await?)
     }
 
-    /// Records all known ends of a history, in a report that has read nothing new and so keeps the history open.
+    /// Records all known ends of a history and the decisions about it, in a report that has read nothing new and so keeps the history open.
     async fn open_again(&self, owner: usize, pending: u64) -> Result<(), Error> {
         let earlier = self.all[owner].report();
         let v1::SalvageReport { left, mut evidence, .. } = self.report_of(owner);
         evidence.get_or_insert_default().read = earlier.evidence.clone().unwrap_or_default().read;
-        let gaps = vec!["new evidence has not been salvaged yet".to_owned()];
-        let pending = pending.max(earlier.pending);
-        self.record(owner, &v1::SalvageReport { gaps, pending, left, evidence, ..Default::default() })
-            .await
-            .map(drop)
+        let is_decided = !self.added[owner].is_empty();
+        let gap = if is_decided {
+            "a --leave has not been carried out yet"
+        } else {
+            "new evidence has not been salvaged yet"
+        };
+        let (gaps, pending) = (vec![gap.to_owned()], pending.max(earlier.pending).max(is_decided.into()));
+        let first_pending = earlier.first_pending.iter().filter(|it| was_passed_over(it)).cloned().collect();
+        let mut report =
+            v1::SalvageReport { gaps, pending, first_pending, left, evidence, ..Default::default() };
+        if is_decided {
+            // Only a run with these sources can carry it out.
+            self.set_reached_ends(owner, &mut report, EndState::Open);
+        }
+        self.record(owner, &report).await.map(drop)
+    }
+
+    fn set_reached_ends(&self, owner: usize, report: &mut v1::SalvageReport, state: EndState) {
+        let ends = report.evidence.iter_mut().flat_map(|evidence| &mut evidence.ends);
+        ends.filter(|end| self.coverages[owner].reached.contains(end)).for_each(|end| end.set_state(state));
     }
 
     /// The entries that are missing although their history is closed.
@@ -198,35 +270,44 @@ impl<'a> Run<'a> {
 
     /// Returns whether nothing of it is missing any more.
     async fn book_history(
-        &self,
+        &mut self,
         owner: usize,
         held_back: &mut HeldBack,
         output: &mut dyn Output,
     ) -> Result<bool, Error> {
         let history = &self.all[owner];
         let overlooked = self.overlooked(owner).await?;
+        self.read_decisions().await?;
         if history.is_tracked && !overlooked.is_empty() {
             self.open_again(owner, overlooked.len() as u64).await?;
-        }
-        let mut tally = Tally::default();
-        for change in self.compare_changes(owner, &mut tally).await? {
-            output.tell(Event::LostChange(change))?;
         }
         let has_no_evidence =
             history.stored.state() == State::Salvaged && history.report().evidence.is_none();
         let has_asked = history.report().first_pending.iter().any(was_passed_over);
         let doubts_possible = has_asked
             || has_no_evidence && overlooked.iter().all(|entry| entry.evidence != Evidence::Acknowledged);
-        self.book_entries(owner, doubts_possible, held_back, &mut tally, output).await?;
-        output.tell(Event::Booked(&tally))?;
+        let (mut tally, of_later) = (Tally::default(), held_back.clone());
+        loop {
+            for change in self.compare_changes(owner, &mut tally).await? {
+                output.tell(Event::LostChange(change))?;
+            }
+            self.book_entries(owner, doubts_possible, held_back, &mut tally, output).await?;
+            if !self.read_decisions().await? {
+                break;
+            }
+            let Tally { booked, tombstones, created, .. } = tally;
+            tally = Tally { booked, tombstones, created, ..Tally::default() };
+            held_back.clone_from(&of_later);
+        }
 
         let mut report = self.report_after(owner, &tally);
         let mut after = history.clone();
+        let mut has_fewer_sources = false;
         if history.is_tracked {
             if overlooked.is_empty() && self.keeps_verdict(owner, &report) {
                 report = with_earlier_verdict(history, report);
             } else if self.has_missed_decisions(owner, &report) {
-                output.tell(Event::FewerSources(&history.report().sources))?;
+                has_fewer_sources = true;
                 report = with_earlier_verdict(history, report);
             }
             after.stored = self.record(owner, &report).await?;
@@ -239,6 +320,11 @@ impl<'a> Run<'a> {
                 };
                 report.gaps.push(why.to_owned());
             }
+        }
+        // A reader may keep this waiting, so it comes after the report.
+        output.tell(Event::Booked(&tally))?;
+        if has_fewer_sources {
+            output.tell(Event::FewerSources(&history.report().sources))?;
         }
         let is_done =
             report.pending == 0 && (report.gaps.is_empty() || after.stored.state() == State::WrittenOff);
@@ -263,13 +349,13 @@ impl<'a> Run<'a> {
         if history.is_closed() && !is_first_evidence && !self.has_new_sources(owner) {
             return Ok(undecided);
         }
-        let recorded = self.report_of(owner).left;
-        let leave = || recorded.iter().flat_map(|left| &left.entries).chain(&self.order.leave);
+        let decisions = self.left(owner);
+        let leave = || decisions.iter().flat_map(|left| &left.entries);
         // Without a record of the history, no decision could be kept. Its changes are only listed.
         for change in self.changes(owner).filter(|_| self.all[owner].is_tracked) {
             match change.pending(self.client).await? {
                 Some(pending) if leave().any(|pattern| names_change(pattern, &pending.entry)) => {
-                    tally.left.push(LeftOut { name: pending.entry, seq: None, recorded_at_us: None })
+                    tally.left.push(pending.entry)
                 }
                 Some(pending) if !tally.undecided.contains(&pending) => {
                     undecided.push(change);
@@ -290,26 +376,12 @@ impl<'a> Run<'a> {
         tally: &mut Tally,
         output: &dyn Output,
     ) -> Result<(), Error> {
-        // What cannot be read of this history may have been salvaged from an earlier one. With fewer disks than then, entries that
-        // nobody acknowledged would look possible.
-        let has_gaps = !self.coverages[owner].report.gaps.is_empty();
-        let is_read_again = |at: usize| {
-            at < owner && has_gaps && self.all[at].was_booked() && self.has_earlier_directories(at)
-        };
-        for branch in self
-            .branches
-            .iter()
-            .filter(|branch| branch.source.owner == owner || is_read_again(branch.source.owner))
-        {
+        for branch in self.branches.iter().filter(|branch| self.is_booked_for(owner, branch)) {
             let decisions =
                 Decisions { doubts_possible, held_back: held_back.clone(), ..self.decisions(owner, branch) };
             book(self.client, &branch.groups, &decisions, tally, output).await?;
             let pending = tally.undecided.iter().chain(&tally.waiting).map(|pending| &pending.entry);
-            held_back.extend(
-                pending
-                    .chain(tally.left.iter().map(|left| &left.name))
-                    .filter_map(|name| transaction_named(name)),
-            );
+            held_back.extend(pending.chain(&tally.left).filter_map(|name| transaction_named(name)));
         }
         Ok(())
     }
@@ -317,14 +389,19 @@ impl<'a> Run<'a> {
     /// The report with this run's counts and decisions.
     fn report_after(&self, owner: usize, tally: &Tally) -> v1::SalvageReport {
         let mut report = self.report_of(owner);
-        report.left.extend(new_decisions(self.order, self.selected, &report.left, &tally.left));
-        report.left.retain(|left| !left.entries.is_empty());
+        let in_old_logs = left_in_old_logs(&self.all[owner], self.branches);
+        for mut left in std::mem::take(&mut report.left) {
+            let is_in_old_log = in_old_logs.iter().any(|lost| is_same_decision(lost, &left));
+            tally.accepted.iter().for_each(|accepted| self.flags.amend(&mut left, accepted, is_in_old_log));
+            if !left.entries.is_empty() && !report.left.contains(&left) {
+                report.left.push(left);
+            }
+        }
         report.present = tally.present;
         report.pending = (tally.undecided.len() + tally.waiting.len()) as u64;
         report.first_pending = tally.undecided.iter().take(REPORTED_MAX).cloned().collect();
         let state = if report.pending == 0 { EndState::Salvaged } else { EndState::Open };
-        let ends = report.evidence.iter_mut().flat_map(|evidence| &mut evidence.ends);
-        ends.filter(|end| self.coverages[owner].reached.contains(end)).for_each(|end| end.set_state(state));
+        self.set_reached_ends(owner, &mut report, state);
         report
     }
 
@@ -352,40 +429,6 @@ impl<'a> Run<'a> {
         let has_fewer = lacks_backup || !self.has_earlier_directories(owner);
         has_fewer && !report.gaps.is_empty() && report.pending < history.report().pending
     }
-}
-
-/// What an order has left out beyond the `earlier` decisions.
-fn new_decisions(order: &Order, selected: &[Left], earlier: &[Left], left_out: &[LeftOut]) -> Vec<Left> {
-    let is_about = |left: &Left, LeftOut { name, seq, recorded_at_us }: &LeftOut| match recorded_at_us {
-        Some(at_us) => covers(left, name, *seq, *at_us),
-        None => left.entries.iter().any(|pattern| names_change(pattern, name)),
-    };
-    let mut decision =
-        Left { entries: order.leave.clone(), reason: order.reason.clone(), ..Default::default() };
-    let is_new = |one: &&LeftOut| {
-        selected.iter().chain([&decision]).any(|left| is_about(left, one))
-            && !earlier.iter().any(|left| is_about(left, one))
-    };
-    let mut decided: Vec<&LeftOut> = left_out.iter().filter(is_new).collect();
-    let mut by_seqs = Vec::new();
-    if decided.len() > NAMED_MAX {
-        let used = selected.iter().filter(|left| decided.iter().any(|one| is_about(left, one)));
-        by_seqs.extend(used.map(|left| Left { reason: order.reason.clone(), ..left.clone() }));
-        let times = || decided.iter().filter_map(|one| one.recorded_at_us);
-        decision.from_us = times().min().unwrap_or_default();
-        decision.through_us = times().max().unwrap_or_default();
-        decision.entries.retain(|pattern| !pattern.starts_with(CLUSTER));
-        decided.retain(|one| one.recorded_at_us.is_none());
-    } else {
-        decision.entries.clear();
-    }
-    decision.entries.extend(decided.iter().map(|one| one.name.clone()));
-    by_seqs.into_iter().chain([decision]).collect()
-}
-
-/// A pattern for all entries does not extend to changes of the cluster.
-fn names_change(pattern: &str, name: &str) -> bool {
-    pattern.starts_with(CLUSTER) && matches(pattern, name)
 }
 
 /// The history's last report, with the sources, ends and decisions of a new one.

@@ -2,7 +2,7 @@
 //!
 //! Invariants: an entry that its client was told is refused is never booked; the missing entries of an all-or-nothing request are booked
 //! together or not at all, unless a person has left some of them out; only an exact `--accept` prevails over a pattern of `--leave`, or
-//! over its tombstone.
+//! over its tombstone; an entry that is to be left out and is booked again needs a person's word.
 
 use std::collections::HashSet;
 
@@ -10,11 +10,12 @@ use tercet_clearing::conversion::question_of;
 use tercet_datadir::salvage::Evidence;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::salvage_report::Left;
 
+use super::leave::{Flags, Lost, concerns, covers, matches, names, spares};
 use super::outcome::{Old, Verdict, is_rejection, is_timeout, name_of, transaction_of};
 use super::repeat::{by_hand, entry_for, is_repeated, is_step, settlement_of};
-use super::selection::has_seq;
 use super::survey::Line;
 use crate::salvaged::Recorded;
 use crate::salvaged::explain::explain;
@@ -37,36 +38,23 @@ const HELD_BACK: &str = "a later history has it, too, and there it is undecided 
 
 const BOOKED_AGAIN: &str = "it is to be left out, but it has been booked again. Undo it with `tercet reverse` or `tercet hold void`, unless it is owed";
 
+const CHANGED_AGAIN: &str =
+    "it is to be left out, but the account has this change. Correct the account, and then accept the entry";
+
+const KEPT_BY_NAME: &str = "it is to be left out, but the journal has booked it. Undo it with `tercet reverse` or `tercet hold void`, or keep it by leaving it out with its exact name";
+
 /// The journal and transaction of the entry with this name.
 pub(super) fn transaction_named(name: &str) -> Option<(String, String)> {
     name.split_once(':').map(|(journal, key)| (journal.to_owned(), transaction_of(key)))
-}
-
-/// A pattern matches exactly, or by its beginning if it ends with `*`.
-pub(super) fn matches(pattern: &str, name: &str) -> bool {
-    pattern.strip_suffix('*').map_or(pattern == name, |beginning| name.starts_with(beginning))
-}
-
-/// Whether a decision is about the entry with this name, seq and time. Its patterns stand only for the entries that were known then.
-pub(super) fn covers(left: &Left, name: &str, seq: Option<u64>, recorded_at_us: i64) -> bool {
-    let was_known = left.through_us == 0 || (left.from_us..=left.through_us).contains(&recorded_at_us);
-    left.entries.iter().any(|pattern| {
-        pattern == name || was_known && (matches(pattern, name) || has_seq(pattern, name, seq))
-    })
-}
-
-fn is_covered(decisions: &[Left], old: &Old) -> bool {
-    decisions.iter().any(|left| covers(left, &name_of(old), old.salvaged.seq, old.recorded_at_us))
 }
 
 /// What people have decided.
 #[derive(Debug, Default)]
 pub(super) struct Decisions {
     pub(super) rebook: bool,
-    pub(super) accept: Vec<String>,
+    pub(super) flags: Flags,
+    /// The recorded decisions, with those of this run.
     pub(super) leave: Vec<Left>,
-    /// Those of `leave` that this run has selected by seqs or by a file.
-    pub(super) selected: Vec<Left>,
     /// A restore has dropped these entries on purpose, and nobody has asked for them.
     pub(super) is_dropped: bool,
     /// The salvage that closed the history had more disks, which may have shown that a `possible` entry was not acknowledged.
@@ -100,20 +88,22 @@ pub(super) fn ask(old: &Old, why: &str, flag: &str) -> Action {
 
 impl Decisions {
     pub(super) fn accepts(&self, old: &Old) -> bool {
-        self.accept.iter().any(|pattern| matches(pattern, &name_of(old)))
+        self.flags.accept.iter().any(|pattern| matches(pattern, &name_of(old)))
     }
 
-    pub(super) fn leaves(&self, old: &Old) -> bool {
-        let name = name_of(old);
-        let mut patterns = self.leave.iter().flat_map(|left| &left.entries);
-        patterns.any(|pattern| *pattern == name || !self.accept.contains(&name) && matches(pattern, &name))
-            || !self.accept.contains(&name) && is_covered(&self.leave, old)
+    /// Whether an entry is left out, or is like those that are.
+    pub(super) fn leaves(&self, lost: &Lost) -> bool {
+        self.leave.iter().any(|left| concerns(left, lost)) && !self.flags.takes_back(&lost.name)
     }
 
-    /// Whether a person has left out this very entry, and not all that a pattern matches.
-    fn leaves_by_name(&self, old: &Old) -> bool {
-        let name = name_of(old);
-        self.leave.iter().any(|left| left.entries.contains(&name)) || is_covered(&self.selected, old)
+    /// The entry of a line, if this run's `--accept` has changed a decision about it.
+    pub(super) fn accepted(&self, Line { old, verdict }: &Line, action: &Action) -> Option<Lost> {
+        let lost = (!self.flags.accept.is_empty()).then(|| Lost::from(old))?;
+        let has_changed = match self.flags.accepts_by_name(&lost.name) {
+            true => *action != Action::Leave,
+            false => verdict.is_in_force && self.flags.keeping(&lost).is_some(),
+        };
+        (has_changed && self.leave.iter().any(|left| concerns(left, &lost))).then_some(lost)
     }
 
     /// One action for each line.
@@ -143,38 +133,46 @@ impl Decisions {
     }
 
     fn of_line(&self, Line { old, verdict, .. }: &Line) -> Action {
-        let is_accepted = self.accepts(old);
+        let (lost, is_present) = (Lost::from(old), verdict.now == Now::Present);
+        let (is_accepted, is_named) = (self.accepts(old), self.flags.accepts_by_name(&lost.name));
+        let is_there = verdict.is_moot || is_present && verdict.why.is_none();
+        let is_left_by_name = self.leave.iter().any(|left| names(left, &lost.name));
+        let is_left = self.leaves(&lost) && self.leave.iter().any(|left| covers(left, &lost));
+        let is_back = verdict.is_in_force
+            && self.leave.iter().any(|left| concerns(left, &lost) && !spares(left, &lost.name))
+            && self.flags.keeping(&lost).is_none();
+        if is_back && is_there {
+            let why = if old.entry.kind() == Kind::Account { CHANGED_AGAIN } else { BOOKED_AGAIN };
+            return ask(old, why, "--accept");
+        }
+        if is_back && !is_left_by_name {
+            return ask(old, KEPT_BY_NAME, "");
+        }
+        let is_decided = is_named || is_left && !is_rejection(&old.entry);
         match old.salvaged.evidence {
             Evidence::Refused if verdict.outcomes.is_none() => return Action::Ignore,
-            Evidence::NotAcknowledged if !verdict.was_sent_out && !self.accept.contains(&name_of(old)) => {
-                return Action::Ignore;
-            }
+            Evidence::NotAcknowledged if !verdict.was_sent_out && !is_decided => return Action::Ignore,
             _ => {}
         }
-        let is_present = verdict.now == Now::Present;
-        let is_named = self.accept.contains(&name_of(old));
-        if verdict.is_moot || is_present && verdict.why.is_none() {
-            let is_back = verdict.is_in_force && !is_named && self.leaves_by_name(old);
-            return if is_back { ask(old, BOOKED_AGAIN, "--accept") } else { Action::Present };
+        if is_there {
+            return Action::Present;
         }
-        if is_rejection(&old.entry) && verdict.now == Now::New && !self.leaves_by_name(old) {
+        if is_rejection(&old.entry) && verdict.now == Now::New && !(is_left && is_left_by_name) {
             // It moves no money, and its bank may have acted on it.
             return Action::Book(Box::new(verdict.rebook.as_ref().unwrap_or(&old.entry).clone()));
         }
-        if self.leaves(old) {
-            if is_covered(&self.leave, old) {
-                return Action::Leave;
-            }
-            if !is_accepted {
-                return ask(
-                    old,
-                    "entries with such keys were left out before this one was found",
-                    "--accept",
-                );
-            }
+        if is_left {
+            return Action::Leave;
         }
-        if verdict.was_left_out && !is_named {
-            return ask(old, "an earlier salvage has left it out", "--accept");
+        if self.leaves(&lost) && !is_accepted {
+            let why = "entries with such keys, or of its message, were left out before this one was found";
+            return ask(old, why, "--accept");
+        }
+        if let Some(seq) = verdict.left_out_at.filter(|_| !is_named) {
+            let why = format!(
+                "its key has a NOTE that calls it left out, but no decision about its history says so. See who has written seq {seq}"
+            );
+            return ask(old, &why, "--accept");
         }
         if self.is_dropped && !is_accepted {
             return ask(old, AFTER_TARGET, "--after-target");

@@ -5,6 +5,7 @@
 use tercet_datadir::salvage::Evidence;
 
 use super::decide::{AFTER_TARGET, Decisions};
+use super::leave::Lost;
 use super::outcome::Verdict;
 use super::output::{Event, Output};
 use super::repeat::is_repeated;
@@ -19,7 +20,7 @@ const LEFT_OUT: &str = "a person has decided to leave it out; `tercet recovery s
 /// Makes a conflict of an entry that needs a decision, or has one.
 fn label(Line { old, verdict }: &mut Line, decisions: &Decisions) {
     let is_new = verdict.now == Now::New;
-    let why = if verdict.now != Now::Present && decisions.leaves(old) {
+    let why = if verdict.now != Now::Present && decisions.leaves(&Lost::from(&*old)) {
         *verdict = Verdict { outcomes: None, ..Verdict::conflict(old, LEFT_OUT.to_owned(), None) };
         return;
     } else if decisions.is_dropped && (is_new || verdict.now == Now::Conflict && verdict.rebook.is_some()) {

@@ -14,6 +14,17 @@ pub enum Scope {
     Through(usize),
 }
 
+impl Scope {
+    /// Whether a salvage may choose the closed history at this position by itself.
+    pub(super) const fn may_choose(&self, owner: usize) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(_) => false,
+            Self::Through(newest) => owner <= *newest,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct Order {
     pub scope: Scope,
@@ -35,4 +46,10 @@ pub struct Order {
     pub operator: String,
     /// Whether a backup was searched, whatever it held.
     pub has_backup: bool,
+}
+
+impl Order {
+    pub(super) const fn names_entries(&self) -> bool {
+        !(self.accept.is_empty() && self.leave.is_empty() && self.leave_selected.is_empty())
+    }
 }

@@ -97,6 +97,8 @@ pub(super) struct Holders {
     pub(super) has_ended: bool,
     /// It settles a session that holds other payments now than it did then.
     pub(super) has_other_positions: bool,
+    /// It changes an account, and may have refused entries of the new history. These are the first that are not undone.
+    pub(super) forbidden: Option<Vec<String>>,
     pub(super) has_unique_references: bool,
     pub(super) has_all_rules: bool,
     /// The journal has class geo.
@@ -113,6 +115,20 @@ impl Holders {
 
     fn booked(&self) -> Option<&v1::StoredEntry> {
         self.all().find(|stored| stored.refused.is_none())
+    }
+
+    /// For a rejection: whether the journal has booked what that has rejected.
+    fn has_in_force(&self, entry: &v1::Entry, verdict: &Verdict) -> bool {
+        if is_rejection(entry) {
+            return verdict.outcomes.is_some();
+        }
+        let has_effect = match entry.kind() {
+            Kind::Account => self.forbidden.is_none(),
+            Kind::Settlement => false,
+            _ => !entry.postings.is_empty(),
+        };
+        let mut again = self.all().chain(&self.rebooked).chain(self.sent_again(entry));
+        has_effect && again.any(|it| it.refused.is_none() && has_same_effect(entry, it) && !is_undone(it))
     }
 }
 
@@ -136,9 +152,9 @@ pub(super) struct Verdict {
     pub(super) free_on: Option<String>,
     /// It is a hold that has timed out with nothing posted.
     pub(super) has_timed_out: bool,
-    /// Its key has the tombstone of an entry that a person has left out.
-    pub(super) was_left_out: bool,
-    /// The journal has booked money under its key, and has not undone that.
+    /// The seq of a NOTE under its key that has the form of a tombstone for an entry that is left out. Any writer can append one.
+    pub(super) left_out_at: Option<u64>,
+    /// The journal has booked its money or its change of an account, and has not undone that.
     pub(super) is_in_force: bool,
 }
 
@@ -215,7 +231,7 @@ fn is_same_transaction(entry: &v1::Entry, stored: &v1::StoredEntry) -> bool {
 }
 
 /// Whether nothing is left of a booked entry, and nothing was made of a hold.
-fn is_undone(stored: &v1::StoredEntry) -> bool {
+pub(super) fn is_undone(stored: &v1::StoredEntry) -> bool {
     stored.undone.as_ref().is_some_and(|undone| undone.by_seq > 0 && undone.left.is_empty())
         || stored.fate.as_ref().is_some_and(|fate| matches!(fate.state(), State::Voided | State::Expired))
 }
@@ -246,7 +262,7 @@ impl Verdict {
             was_sent_out: false,
             free_on: None,
             has_timed_out: false,
-            was_left_out: false,
+            left_out_at: None,
             is_in_force: false,
         }
     }
@@ -350,12 +366,11 @@ impl Judge {
         } else {
             self.compare(old, dates, holders)?
         };
-        let is_money = !old.entry.postings.is_empty() && old.entry.kind() != Kind::Settlement;
+        let is_left_out = |own: &&v1::StoredEntry| tombstone_in(own).is_some_and(|it| it.is_left_out());
         Some(Verdict {
             free_on,
-            was_left_out: own.and_then(tombstone_in).is_some_and(|it| it.is_left_out())
-                && !is_rejection(&old.entry),
-            is_in_force: is_money && holders.booked().is_some_and(|booked| !is_undone(booked)),
+            left_out_at: own.filter(is_left_out).filter(|_| !is_rejection(&old.entry)).map(|own| own.seq),
+            is_in_force: holders.has_in_force(&old.entry, &verdict),
             ..verdict
         })
     }
@@ -388,6 +403,17 @@ impl Judge {
             && !verdict.is_moot
         {
             verdict = verdict.moot("the same doubt has been waived again");
+        }
+        // The change is booked first, so that it refuses what comes next.
+        if let Some(forbidden) = holders.forbidden.as_ref().filter(|named| !named.is_empty())
+            && (verdict.now == Now::Present || verdict.why.is_some())
+        {
+            let why = format!(
+                "while this change of an account was lost, the journal has booked what it may have refused: {}. Undo that with `tercet \
+                 reverse` or `tercet hold void`, unless it may stay",
+                forbidden.join(", ")
+            );
+            verdict.why = Some(verdict.why.map_or(why.clone(), |first| format!("{first}; {why}")));
         }
         let is_there = has_same_content == Some(true) && own.is_some_and(|own| own.refused.is_none());
         if !is_there && verdict.now != Now::New {

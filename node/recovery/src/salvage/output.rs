@@ -22,6 +22,8 @@ pub enum Event<'a> {
     LostStep { journal: &'a str, key: &'a str },
     /// A lost change to the cluster needs a decision.
     LostChange(Change<'a>),
+    /// The cluster has recorded what the order leaves out, so that holds even if the run ends here.
+    Decided,
     /// All entries of a history that need no decision are booked.
     Booked(&'a Tally),
     /// An earlier run has found undecided entries in these sources, and this run lacks some of them.

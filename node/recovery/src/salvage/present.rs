@@ -2,7 +2,7 @@
 //!
 //! Invariant: an entry that cannot be read is never taken for one that is not there.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -14,6 +14,7 @@ use tercet_ledger::payment::is_given;
 use tercet_proto::client::ClientError;
 use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_proto::reason::Reason;
+use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
@@ -22,9 +23,10 @@ use tercet_proto::v1::{Consistency, DaysRule, LateRule};
 use tercet_proto::views::NodeView;
 
 use super::outcome::{
-    Holders, Old, all_rules, as_refusal, attempt_keys, is_imported, is_rejection, is_timeout, rebooked_hash,
-    sets_timeout, stands_for, transaction_of,
+    Holders, Old, all_rules, as_refusal, attempt_keys, is_imported, is_rejection, is_timeout, is_undone,
+    rebooked_hash, sets_timeout, stands_for, transaction_of,
 };
+use super::restrictions::Restrictions;
 use crate::control::{Control, is_damage, open_late_session};
 use crate::error::Error;
 use crate::salvaged::Recorded;
@@ -32,6 +34,9 @@ use crate::salvaged::now::{Dates, has_import_suffix};
 
 /// Maximum number of concurrent look-ups.
 pub(super) const LOOKUPS: usize = 64;
+
+/// Maximum number of entries that are named as forbidden by one lost change.
+const NAMED_MAX: usize = 10;
 
 /// Refuses to go on if the caller may not read a journal that was `kept`. One that is hidden looks like one that is not there.
 pub fn ensure_shown<'a>(
@@ -91,6 +96,7 @@ pub(super) struct Journal {
     /// The accounts that the lost history has declared.
     lost_accounts: Vec<v1::Account>,
     banks: Arc<Banks>,
+    restrictions: Restrictions,
 }
 
 impl Journal {
@@ -111,6 +117,7 @@ impl Journal {
         };
         let transaction = transaction_of(&entry.key);
         let is_new = self.old_seq(stored).is_none();
+        self.restrictions.note(stored.seq, &stored.author, entry, is_new);
         if is_new && entry.kind().moves_balances() && entry.kind() != Kind::Settlement {
             self.joined
                 .extend(entry.postings.iter().map(|posting| (stored.session, posting.currency.clone())));
@@ -179,6 +186,7 @@ impl<'a> Present<'a> {
             .extend(entry.link.iter().filter(|_| entry.kind() == Kind::Post).map(|link| link.key.clone()));
         if (matches!(old.then, Recorded::Booked { .. }) || old.is_behind_gap) && !is_rejection(entry) {
             journal.lost.insert(transaction_of(&entry.key), (old.salvaged.seq, entry.clone()));
+            journal.restrictions.foresee(entry);
         }
         if rebooked_hash(&entry.key).is_some() {
             journal.rebooked.entry(transaction_of(&entry.key)).or_default();
@@ -186,8 +194,14 @@ impl<'a> Present<'a> {
     }
 
     /// Reads the entries of a journal after `shared`, the last one that both histories have.
-    pub(super) async fn search(&mut self, name: &str, shared: u64) -> Result<(), Error> {
+    pub(super) async fn search(
+        &mut self,
+        lost: &tercet_ledger::ledger::Journal,
+        shared: u64,
+    ) -> Result<(), Error> {
+        let name: &str = lost.name();
         let Some(mut journal) = self.journals.remove(name) else { return Ok(()) };
+        journal.restrictions.begin_at(lost);
         // A POST may be booked with its hold's references.
         let holds = stream::iter(&journal.posted).map(|key| self.by_key(name, key)).buffered(LOOKUPS);
         for hold in holds.try_collect::<Vec<_>>().await?.into_iter().filter_map(|hold| hold.found()?.entry) {
@@ -222,6 +236,7 @@ impl<'a> Present<'a> {
                     journal.note(&stored);
                     break;
                 }
+                journal.restrictions.note_hole(next - 1);
             }
         }
         if journal.others.values().any(|others| !others.is_empty()) {
@@ -271,6 +286,24 @@ impl<'a> Present<'a> {
         } else {
             found
         })
+    }
+
+    /// Names the first of these entries that are not undone.
+    async fn name_in_force(&self, journal: &str, seqs: BTreeSet<u64>) -> Result<Vec<String>, Error> {
+        let (mut named, mut seqs) = (Vec::new(), seqs.into_iter());
+        while named.len() < NAMED_MAX
+            && let Some(seq) = seqs.next()
+        {
+            named.extend(match self.get(journal, By::Seq(seq)).await?.found() {
+                Some(stored) if is_undone(&stored) => None,
+                Some(stored) => stored.entry.map(|entry| format!("{} (seq {seq})", quote(&entry.key))),
+                None => Some(format!("seq {seq}, which lies in a hole")),
+            });
+        }
+        named.extend(
+            seqs.next_back().map(|last| format!("and up to {} more through seq {last}", seqs.len() + 1)),
+        );
+        Ok(named)
     }
 
     /// Looks a lost entry up.
@@ -329,6 +362,19 @@ impl<'a> Present<'a> {
                 holders.others.push(other.clone());
             }
         }
+        // Only a look-up shows what has been undone.
+        let others = holders.others.iter_mut().filter(|_| is_imported(&entry.key));
+        for again in holders.rebooked.iter_mut().chain(others) {
+            if again.entry.as_ref().is_some_and(|again| again.postings == entry.postings)
+                && let Some(found) = self.get(name, By::Seq(again.seq)).await?.found()
+            {
+                (again.undone, again.fate) = (found.undone, found.fate);
+            }
+        }
+        let refused = journal.restrictions.refused_by(entry);
+        if !refused.is_empty() {
+            holders.forbidden = Some(self.name_in_force(name, refused).await?);
+        }
         if let Some(hold) = hold.filter(|hold| {
             !holders.others.is_empty() && hold.fate.as_ref().is_some_and(|fate| fate.state() == State::Open)
         }) {
@@ -379,6 +425,7 @@ async fn read_journal(client: &dyn Control, settings: v1::Journal) -> Result<(St
             has_holes: false,
             lost_accounts: Vec::new(),
             banks: Arc::default(),
+            restrictions: Restrictions::default(),
         },
     ))
 }

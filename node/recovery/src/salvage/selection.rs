@@ -2,11 +2,15 @@
 //!
 //! A selection becomes patterns such as `interbank#12-17`, with the time of those entries, because each history has its own seqs.
 //!
-//! Invariants: a selection that names nothing is an error, and so are seqs that several histories have; no rejection is selected.
+//! Invariants: a selection that names nothing is an error, and so are seqs that several histories have, and a file that several journals
+//! have; no rejection is selected.
+
+use std::collections::BTreeSet;
 
 use tercet_clearing::import::Contents;
 use tercet_proto::v1::salvage_report::Left;
 
+use super::leave::{Lost, NAMED_MAX};
 use super::outcome::{Old, is_rejection, name_of};
 use super::sources::Replayed;
 use super::survey::lost_entries;
@@ -19,6 +23,8 @@ pub enum Selection {
     Seqs(String),
     /// A file's name, and what it holds.
     File(String, Contents),
+    /// The same in one journal.
+    FileIn { journal: String, name: String, contents: Contents },
 }
 
 /// The journal, and the first and last seq. None: the pattern has another form.
@@ -47,28 +53,39 @@ impl Selection {
             _ if is_rejection(&old.entry) => false,
             Self::Seqs(pattern) => has_seq(pattern, &name_of(old), old.salvaged.seq),
             Self::File(_, contents) => contents.has(&old.entry),
+            Self::FileIn { journal, contents, .. } => {
+                *journal == old.salvaged.journal && contents.has(&old.entry)
+            }
         }
     }
 
-    /// One decision for each branch that has some of its entries.
+    /// One decision for each branch that has some of its entries, with the position of its history.
     pub(super) fn resolve<'r>(
         &self,
         branches: impl Iterator<Item = &'r Replayed<'r>>,
-    ) -> Result<Vec<Left>, Error> {
-        let mut found = Vec::new();
+    ) -> Result<Vec<(usize, Left)>, Error> {
+        let (mut found, mut journals) = (Vec::new(), BTreeSet::new());
         for branch in branches {
-            let mut left = Left { from_us: i64::MAX, ..Default::default() };
+            let (mut left, mut messages) =
+                (Left { from_us: i64::MAX, ..Default::default() }, BTreeSet::new());
             for old in lost_entries(&branch.groups) {
                 let old = old?;
                 if self.has(&old) {
                     add(&mut left, &old);
+                    messages.extend(Lost::from(&old).message.filter(|_| !matches!(self, Self::Seqs(_))));
+                    journals.insert(old.salvaged.journal);
                 }
             }
-            found.extend((!left.entries.is_empty()).then_some(left));
+            left.entries.extend(messages.into_iter().take(NAMED_MAX));
+            found.extend((!left.entries.is_empty()).then_some((branch.source.owner, left)));
         }
         match (self, found.len()) {
             (Self::Seqs(text) | Self::File(text, _), 0) => Err(Error::UnknownEntry(text.clone())),
+            (Self::FileIn { journal, name, .. }, 0) => Err(Error::UnknownEntry(format!("{journal}={name}"))),
             (Self::Seqs(text), 2..) => Err(Error::AmbiguousSeqs(text.clone())),
+            (Self::File(name, _), _) if journals.len() > 1 => {
+                Err(Error::AmbiguousFile { name: name.clone(), journals: Vec::from_iter(journals) })
+            }
             _ => Ok(found),
         }
     }

@@ -15,9 +15,11 @@ use tercet_ledger::ledger::Ledger;
 use tercet_ledger::old_ends::{End as _, shows_record};
 use tercet_ledger::placement::Voter;
 use tercet_proto::v1;
+use tercet_proto::v1::salvage_report::Left;
 use tercet_storage::index::Index;
 
 use super::forks::{has_resumed, have_forked};
+use super::leave::is_same_decision;
 use crate::abandoned::Abandoned;
 use crate::error::Error;
 
@@ -215,25 +217,26 @@ pub(super) fn lost_records<'r>(
     recorded.filter(|lost| lost.id == history.stored.id)
 }
 
-/// What people have decided to leave out of a history. A restore's history includes those that its cluster had abandoned behind the cut.
-pub(super) fn left_out(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<v1::salvage_report::Left> {
+/// What people have decided to leave out of a history.
+pub(super) fn left_out(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<Left> {
+    let mut decisions = history.report().left.clone();
+    for left in left_in_old_logs(history, replayed) {
+        if !decisions.iter().any(|known| is_same_decision(known, &left)) {
+            decisions.push(left);
+        }
+    }
+    decisions
+}
+
+/// Those decisions that the replayed logs have. A restore's history includes those that its cluster had abandoned behind the cut.
+pub(super) fn left_in_old_logs(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<Left> {
     let own = &history.stored;
     let is_included = |lost: &&v1::AbandonedHistory| {
         own.restore.is_some() && lost.cluster_id == own.cluster_id && lost.epoch >= own.epoch
     };
     let recorded = replayed.iter().flat_map(|branch| &branch.groups).flat_map(History::abandoned);
-    let mut decisions = Vec::new();
-    for left in std::iter::once(own)
-        .chain(lost_records(history, replayed))
-        .chain(recorded.filter(is_included))
-        .flat_map(|history| &history.salvage)
-        .flat_map(|report| &report.left)
-    {
-        if !decisions.contains(left) {
-            decisions.push(left.clone());
-        }
-    }
-    decisions
+    let histories = lost_records(history, replayed).chain(recorded.filter(is_included));
+    histories.flat_map(|history| &history.salvage).flat_map(|report| report.left.clone()).collect()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tercet_base::hex::encode as hex;
 use tercet_clearing::text::utc;
 use tercet_datadir::salvage::{Evidence, Found, History, SalvageError};
+use tercet_ledger::placement::Class;
 use tercet_ledger::records::{is_delivery_key, is_salvaged_hold_key};
 use tercet_proto::json::{ENTRY, to_json};
 use tercet_proto::v1;
@@ -75,7 +76,8 @@ pub(super) async fn survey(
     let journals = || groups.iter().flat_map(History::journals);
     let kept = journals().filter(|(_, shared)| *shared > 0).map(|(journal, _)| &**journal.name());
     ensure_shown(kept, &|name| present.journals.contains_key(name))?;
-    let mut sent = SentOut::default();
+    let of_class_city = journals().filter(|(journal, _)| journal.class() == Class::City);
+    let mut sent = SentOut::new(of_class_city.map(|(journal, _)| journal.name().to_string()));
     for old in all_lost_entries(groups) {
         let old = old?;
         sent.foresee(&old);
@@ -85,7 +87,7 @@ pub(super) async fn survey(
         }
     }
     for (journal, shared) in journals() {
-        present.search(journal.name(), shared).await?;
+        present.search(journal, shared).await?;
     }
     let look_up = async |old: Result<Old, SalvageError>| {
         let old = old?;

@@ -2,6 +2,8 @@
 
 use tercet_proto::v1::salvage_report::Pending;
 
+use super::leave::Lost;
+
 /// What has become of the lost entries.
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -10,7 +12,10 @@ pub struct Tally {
     pub present: u64,
     /// The keys that this run has used up, of entries that were refused, had timed out, or are left out.
     pub tombstones: u64,
-    pub left: Vec<LeftOut>,
+    /// The names of the entries and changes that a person has left out.
+    pub left: Vec<String>,
+    /// The entries that were to be left out, and that this run has accepted.
+    pub(super) accepted: Vec<Lost>,
     /// The entries that need a decision, and those that wait for them.
     pub undecided: Vec<Pending>,
     pub waiting: Vec<Pending>,
@@ -18,13 +23,4 @@ pub struct Tally {
     pub lines: Vec<String>,
     /// The lost journals that this run has created again.
     pub created: Vec<String>,
-}
-
-/// An entry or a change that a person has left out.
-#[derive(Debug)]
-pub struct LeftOut {
-    pub(super) name: String,
-    pub(super) seq: Option<u64>,
-    /// None for a change of the cluster.
-    pub(super) recorded_at_us: Option<i64>,
 }

@@ -104,6 +104,8 @@ impl Output for Printer {
                     save_access(toml);
                 }
             }
+            Event::Decided if self.as_json => {}
+            Event::Decided => notice("--leave is recorded, and holds for every later salvage"),
             Event::Booked(tally) => {
                 tally
                     .created

@@ -111,6 +111,13 @@ impl Holders {
         Some(one? == other?)
     }
 
+    /// The entry of the new history that is certainly the same as an imported one, under another key.
+    pub(super) fn sent_again(&self, entry: &v1::Entry) -> Option<&v1::StoredEntry> {
+        let (other, _) =
+            self.duplicate_of(entry).filter(|(_, is_sure)| *is_sure && is_imported(&entry.key))?;
+        self.others.iter().find(|stored| stored.entry.as_ref() == Some(other))
+    }
+
     /// An entry of the new history that may be the same payment or return under another key, and whether the two have a name that a
     /// journal can keep unique.
     fn duplicate_of(&self, entry: &v1::Entry) -> Option<(&v1::Entry, bool)> {
@@ -225,10 +232,8 @@ impl Judge {
         }
         // The same message has the same key, and another one the same references.
         if is_imported(&entry.key) {
-            let duplicate =
-                holders.duplicate_of(entry).filter(|(_, is_sure)| *is_sure).map(|(other, _)| other);
-            let duplicate = holders.others.iter().find(|stored| stored.entry.as_ref() == duplicate);
-            match holders.booked().or(duplicate).filter(|again| has_same_effect(entry, again)) {
+            match holders.booked().or(holders.sent_again(entry)).filter(|again| has_same_effect(entry, again))
+            {
                 Some(again) if self.changes_settlement(old, again.session) => {
                     return self.of_booked_twice(old, again, None);
                 }

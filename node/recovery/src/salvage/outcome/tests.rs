@@ -6,6 +6,7 @@ use tercet_proto::v1::posting::Side;
 
 use super::*;
 use crate::salvage::decide::{Action, Decisions};
+use crate::salvage::leave::Flags;
 use crate::salvage::sent::SentOut;
 use crate::salvage::survey::Line;
 use crate::salvage::tombstones;
@@ -366,7 +367,13 @@ fn what_must_not_be_booked_uses_up_its_key_and_only_its_name_takes_that_back() {
         leave: vec![v1::salvage_report::Left { entries: vec![name.into()], ..Default::default() }],
         ..Decisions::default()
     };
-    let accept = |name: &str| Decisions { accept: vec![name.into()], rebook: true, ..Decisions::default() };
+    let flags = |name: &str| Flags { accept: vec![name.into()], leave: Vec::new() };
+    let accept = |name: &str| Decisions { flags: flags(name), rebook: true, ..Decisions::default() };
+    let both = |left: &str, accepted: &str| Decisions {
+        flags: Flags { leave: leave(left).leave, ..flags(accepted) },
+        ..leave(left)
+    };
+    let undone = v1::StoredEntry { undone: Some(v1::Undone { by_seq: 9, left: Vec::new() }), ..paid.clone() };
     let dropped = || Decisions { is_dropped: true, ..leave("j:*") };
     for (then, now, decisions, expected) in [
         (&denied, None, Decisions::default(), "LIMIT_EXCEEDED"),
@@ -378,7 +385,14 @@ fn what_must_not_be_booked_uses_up_its_key_and_only_its_name_takes_that_back() {
         (&paid, Some(&left), accept("j:*"), "ask --accept"),
         (&paid, Some(&left), accept("j:p"), "book rebooked"),
         (&paid, Some(&paid), leave("j:p"), "ask --accept"),
-        (&paid, Some(&paid), leave("j:*"), "Present"),
+        (&paid, Some(&paid), leave("j:*"), "ask --accept"),
+        (&paid, Some(&undone), leave("j:*"), "Present"),
+        (&paid, Some(&paid), Decisions { flags: flags("j:*"), ..leave("j:p") }, "Present"),
+        (&paid, Some(&paid), both("j:p*", "j:p*"), "Present"),
+        (&paid, Some(&paid), both("j:p*", "j:*"), "ask --accept"),
+        (&paid, None, both("j:p*", "j:p*"), "LEFT_OUT"),
+        (&denied, Some(&paid), leave("j:p"), "Leave"),
+        (&denied, Some(&paid), leave("j:*"), "ask "),
         // A second disaster has lost the tombstone.
         (&left, None, dropped(), "book p"),
         (&left, Some(&paid), Decisions::default(), "ask "),
@@ -388,6 +402,17 @@ fn what_must_not_be_booked_uses_up_its_key_and_only_its_name_takes_that_back() {
             expected,
             "{then:?}\n{now:?}\n{decisions:?}"
         );
+    }
+}
+
+#[test]
+fn a_waiting_payment_is_shown_only_in_a_journal_of_class_city() {
+    let mut old = old(&booked(pay("p", "M", 5)));
+    (old.salvaged.evidence, old.salvaged.seq) = (Evidence::NotAcknowledged, Some(1));
+    for (of_class_city, class, expected) in [("j", "geo", true), ("j", "city", false), ("k", "geo", false)] {
+        old.salvaged.class = class.into();
+        let sent = SentOut::new([of_class_city.to_owned()].into_iter());
+        assert_eq!(sent.review(&old, Verdict::new(Now::New, None)).was_sent_out, expected);
     }
 }
 
