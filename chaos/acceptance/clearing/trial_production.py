@@ -261,6 +261,9 @@ def a_writer_keeps_wallets(books):
     books.run("account freeze w2", who=WRITER)
     books.refuses("pay w2 w1 1.00 CNY --key k", "ACCOUNT_FROZEN", who=WRITER)
     books.run("account open w2", who=WRITER)
+    # This is how salvage books a writer's lost freeze.
+    books.append({"key": "lost", "kind": "ACCOUNT", "account": {"account": "w2", "status": "FROZEN"}}, {"key": "tercet-as-writer-1", "kind": "NOTE"})
+    books.run("account open w2", who=WRITER)
     books.run("account freeze w2")
     books.refuses("account open w2", "PERMISSION_DENIED", who=WRITER)
 

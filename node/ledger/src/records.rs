@@ -43,6 +43,8 @@ pub const PRODUCTION: &str = "tercet-production";
 pub(crate) const WAIVER: &str = "tercet-waiver-";
 const HOLD_TIMEOUT: &str = "tercet-timeout-";
 const HOLD_SALVAGED: &str = "tercet-salvaged-hold-";
+/// The beginning of the key of a NOTE that has the ACCOUNT entries of its request judged as a writer's, whoever sends them.
+pub const AS_WRITER: &str = "tercet-as-writer-";
 
 const DELIVERY: &str = "deliver-plan-";
 /// The end of the key of the NOTE which says that the files of all plans up to one have reached the banks' folders.

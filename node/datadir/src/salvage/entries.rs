@@ -44,6 +44,7 @@ pub(super) struct Request {
     net: Option<Hash>,
     has_conditions: bool,
     is_not_repeated: bool,
+    is_by_writer: bool,
     /// The keys of the entries whose references it may use again.
     repeats: Vec<String>,
 }
@@ -55,6 +56,7 @@ impl Request {
             net: append.netted().or(append.conditional()).map(sha256),
             has_conditions: append.conditional().is_some(),
             is_not_repeated: append.is_not_repeated(),
+            is_by_writer: append.is_by_writer(),
             repeats: Vec::new(),
         }
     }
@@ -216,6 +218,12 @@ impl Found {
     #[must_use]
     pub const fn is_not_repeated(&self) -> bool {
         self.request.is_not_repeated
+    }
+
+    /// Whether the ACCOUNT entries of its request were judged as a writer's.
+    #[must_use]
+    pub const fn is_by_writer(&self) -> bool {
+        self.request.is_by_writer
     }
 
     /// Whether records before it are lost, and no checkpoint has their effects. Then nobody can tell whether it was booked or refused.

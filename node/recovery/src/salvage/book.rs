@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use tercet_clearing::conversion::{LEVEL, question_of};
 use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_datadir::salvage::{Evidence, History};
+use tercet_ledger::records::AS_WRITER;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::{Reason, Retry};
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::account_rule::Status;
+use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::salvage_report::Pending;
 
 use super::decide::{Action, Decisions, ask};
@@ -198,9 +200,20 @@ impl Pass<'_> {
         let due = actions.iter().enumerate().filter_map(|(at, action)| {
             if let Action::Book(entry) = action { Some((at, (**entry).clone())) } else { None }
         });
-        let (positions, entries): (Vec<usize>, Vec<v1::Entry>) = due.unzip();
+        let (positions, mut entries): (Vec<usize>, Vec<v1::Entry>) = due.unzip();
         let first = &request[0].old.salvaged;
         mark_holds(self.client, &first.journal, entries.iter()).await?;
+        // Only a clearing operator could lift a freeze that salvage has booked with its own role.
+        let may_be_marked =
+            request[0].old.is_by_writer && !request.iter().any(|line| self.decisions.accepts(&line.old));
+        let mark = entries.iter().find(|entry| may_be_marked && is_freeze(entry)).map(|freeze| v1::Entry {
+            key: format!("{AS_WRITER}{:016x}", self.client.nonce()),
+            kind: Kind::Note.into(),
+            business_date: freeze.business_date.clone(),
+            ..Default::default()
+        });
+        let is_marked = mark.is_some();
+        entries.extend(mark);
         let class =
             if first.class == "geo" { v1::DurabilityClass::Geo } else { v1::DurabilityClass::Unspecified };
         let append = v1::AppendRequest {
@@ -221,8 +234,12 @@ impl Pass<'_> {
         let client = self.client;
         let refusal = match overrides.run(client, &first.journal, || client.append(append.clone())).await {
             Ok(response) => {
-                self.tally.booked +=
-                    response.receipts.iter().filter(|receipt| !receipt.replayed).count() as u64;
+                self.tally.booked += response
+                    .receipts
+                    .iter()
+                    .take(positions.len())
+                    .filter(|receipt| !receipt.replayed)
+                    .count() as u64;
                 let refused =
                     response.receipts.iter().zip(&positions).find(|(receipt, _)| receipt.refused.is_some());
                 return Ok(refused.map(|(_, at)| {
@@ -231,7 +248,8 @@ impl Pass<'_> {
             }
             Err(ClientError::Refused(refusal))
                 if refusal.reason.retry() != Retry::SameRequest
-                    && refusal.reason != Reason::PermissionDenied =>
+                    && (refusal.reason != Reason::PermissionDenied
+                        || is_marked && refusal.entry().is_some()) =>
             {
                 refusal
             }
@@ -243,8 +261,15 @@ impl Pass<'_> {
         if is_step(&old.entry) {
             return Ok(Some((at, Action::Ask(by_hand(&first.journal, &old.entry, &why)))));
         }
+        if refusal.reason == Reason::PermissionDenied {
+            return Ok(Some((at, ask(old, &format!("it was a writer's, and {why}"), "--accept"))));
+        }
         Ok(Some((at, ask(old, &format!("{why}. Remove the cause, and repeat the command"), ""))))
     }
+}
+
+fn is_freeze(entry: &v1::Entry) -> bool {
+    matches!(&entry.body, Some(Body::Account(rule)) if !matches!(rule.status(), Status::Unspecified | Status::Open))
 }
 
 /// Creates the journals that only the lost history has, with the rules that they began with.

@@ -54,6 +54,8 @@ pub(super) struct Old {
     pub(super) is_unlikely: bool,
     /// A look-up or a refusal can have shown it, even if its client has no receipt.
     pub(super) may_be_shown: bool,
+    /// Its request has changed accounts with no more than a writer's rights.
+    pub(super) is_by_writer: bool,
 }
 
 impl Old {

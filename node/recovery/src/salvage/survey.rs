@@ -5,7 +5,7 @@ use tercet_base::hex::encode as hex;
 use tercet_clearing::text::utc;
 use tercet_datadir::salvage::{Evidence, Found, History, SalvageError};
 use tercet_ledger::placement::Class;
-use tercet_ledger::records::{is_delivery_key, is_salvaged_hold_key};
+use tercet_ledger::records::{AS_WRITER, is_delivery_key, is_salvaged_hold_key};
 use tercet_proto::json::{ENTRY, to_json};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
@@ -51,7 +51,7 @@ impl Line {
 }
 
 /// The entries behind the position. The progress of deliveries is about the lost history; `tercet deliver --last-file` takes its place.
-/// The marks of salvaged holds are left out, too, because each salvage books its own.
+/// The marks of salvaged holds and of writers' requests are left out, too, because each salvage books its own.
 pub(super) fn lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Result<Old, SalvageError>> {
     all_lost_entries(groups).filter(|old| !old.as_ref().is_ok_and(is_bookkeeping))
 }
@@ -62,7 +62,9 @@ fn all_lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Result<Old, 
 
 fn is_bookkeeping(old: &Old) -> bool {
     old.entry.kind() == Kind::Note
-        && (is_delivery_key(&old.entry.key) || is_salvaged_hold_key(&old.entry.key))
+        && (is_delivery_key(&old.entry.key)
+            || is_salvaged_hold_key(&old.entry.key)
+            || old.entry.key.starts_with(AS_WRITER))
 }
 
 /// Calls `take` with each all-or-nothing request, and with each single entry of other requests, in their order. It gets the journal,
@@ -175,6 +177,7 @@ impl From<Found> for Old {
             recorded_at_us: found.recorded_at_us,
             is_unlikely: found.is_unlikely(),
             may_be_shown: found.may_be_shown(),
+            is_by_writer: found.is_by_writer(),
             refusal: found.outcome().and_then(|(result, _)| result.to_proto()),
             is_behind_gap: found.is_behind_gap(),
             entry: found.entry,

@@ -20,6 +20,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use tercet_ledger::conversion;
+use tercet_ledger::records::AS_WRITER;
 use tercet_proto::canonical::hidden_accounts;
 use tercet_proto::limits::{
     MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
@@ -107,7 +108,8 @@ impl Admitted {
         let has = |kind| request.entries.iter().any(|entry| entry.kind() == kind);
         let is_restricted = (has(Kind::Void) || has(Kind::Account))
             && permission::is_restricted(replica, caller.author(), &request.journal);
-        if is_restricted && has(Kind::Account) {
+        let is_mark = |entry: &v1::Entry| entry.kind() == Kind::Note && entry.key.starts_with(AS_WRITER);
+        if has(Kind::Account) && (is_restricted || request.entries.iter().any(is_mark)) {
             replica.ensure_level(conversion::LEVEL, "account")?;
             prepared = prepared.by_writer()?;
         }

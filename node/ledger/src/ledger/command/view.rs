@@ -347,6 +347,12 @@ impl<'a> AppendView<'a> {
         self.clauses().filter_map(|clause| if let Clause::Repeats(seq) = clause { Some(seq) } else { None })
     }
 
+    /// Whether its ACCOUNT entries are judged as a writer's.
+    #[must_use]
+    pub fn is_by_writer(&self) -> bool {
+        self.clauses().any(|clause| clause == Clause::ByWriter)
+    }
+
     /// Whether its sender has answered all doubts about repetitions.
     #[must_use]
     pub fn is_not_repeated(&self) -> bool {

@@ -73,6 +73,7 @@ fn old(stored: &v1::StoredEntry) -> Old {
         then: outcome_of(stored).result,
         refusal: stored.refused.clone(),
         may_be_shown: false,
+        is_by_writer: false,
         request: None,
         is_behind_gap: false,
         is_unlikely: false,
