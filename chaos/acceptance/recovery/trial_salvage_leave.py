@@ -73,6 +73,7 @@ class House:
         cluster.cut_lines(False)
         cluster.revive(*CITY)
         wait_for("the city is fenced", lambda: (now := remote.status()) and not now.unfenced)
+        wait_for("its ends are recorded", lambda: len(eventually(partial(remote.client.admin, "GetRecovery")).histories[0].ends) >= len(CITY))
         stop(*(cluster[name] for name in CITY))
         return receipts[-1].content_hash.hex()
 
