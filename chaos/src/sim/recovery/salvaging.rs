@@ -123,6 +123,7 @@ impl Recovery<'_> {
             return Ok(order);
         };
         self.count("decisions");
+        let may_be_shown = why.contains("may have shown it") && !self.script.has_geo_journals();
         if !history.report().gaps.is_empty() && self.gather(all, history) {
             // Better copies may answer it.
         } else if self.told.paid_again.contains(entry) {
@@ -134,9 +135,7 @@ impl Recovery<'_> {
             }
         } else if command.starts_with("tercet settle prepare") {
             self.prepare().await?;
-        } else if flag == "--accept" && self.told.was_instructed(entry) {
-            order.accept.push(entry.clone());
-        } else if why.contains("may have shown it") && !self.script.has_geo_journals() {
+        } else if flag == "--accept" && (self.told.was_instructed(entry) || may_be_shown) {
             order.accept.push(entry.clone());
         } else if flag == "--rebook" && self.has_given_up {
             order.rebook = true;
