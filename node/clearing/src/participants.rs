@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use tercet_iso20022::write::xml::{is_bic, passes_for_bic};
+use tercet_interbank::{is_bic, passes_for_bic};
 use tercet_ledger::payment::{Parties, Purpose};
 use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1;

@@ -12,10 +12,11 @@
 
 pub(crate) mod files;
 
+use tercet_interbank::derived_id;
+use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::camt::Account;
 use tercet_iso20022::write::camt053::{self, Balance};
 use tercet_iso20022::write::xml::Heading;
-use tercet_iso20022::write::{WriteError, derived_id};
 use tercet_proto::client::{Client, ClientError, Progress, Statement};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;

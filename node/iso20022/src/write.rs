@@ -13,9 +13,6 @@ pub mod pacs002;
 pub mod pacs009;
 pub mod xml;
 
-use tercet_base::hex::encode as hex;
-use tercet_proto::canonical::{Hash, Sha256};
-
 /// Why a file cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
@@ -55,30 +52,6 @@ pub fn decimal(minor: i128, digits: u32) -> String {
     text
 }
 
-fn hash_of(parts: &[&[u8]]) -> Hash {
-    let mut hasher = Sha256::default();
-    for part in parts {
-        hasher.update((part.len() as u64).to_le_bytes());
-        hasher.update(part);
-    }
-    hasher.finalize()
-}
-
-/// An id of 32 hex digits that only these parts give.
-#[must_use]
-pub fn derived_id(parts: &[&[u8]]) -> String {
-    hex(&hash_of(parts)[..16])
-}
-
-/// A UETR, in the form of a UUID of version 4, that only these parts give.
-#[must_use]
-pub fn derived_uetr(parts: &[&[u8]]) -> String {
-    let mut hash = hash_of(parts);
-    hash[22] = hash[22] & 0x0f | 0x40;
-    hash[24] = hash[24] & 0x3f | 0x80;
-    [16..20, 20..22, 22..24, 24..26, 26..32].map(|group| hex(&hash[group])).join("-")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,13 +67,5 @@ mod tests {
         ] {
             assert_eq!(decimal(minor, digits), text);
         }
-    }
-
-    /// A central bank recognises a repeated instruction by these, so they never change.
-    #[test]
-    fn derived_ids_are_fixed_and_tell_parts_apart() {
-        assert_eq!(derived_id(&[b"ab", b"c"]), "43ee655579de01ca739b3f95c1c2d3f4");
-        assert_eq!(derived_uetr(&[b"ab", b"c"]), "6d353b2c-0df8-4806-8ea5-94506cdb2617");
-        assert_ne!(derived_id(&[b"ab", b"c"]), derived_id(&[b"a", b"bc"]));
     }
 }

@@ -10,13 +10,14 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use tercet_interbank::derived_id;
+use tercet_interbank::is_bic;
 use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::camt::{Account, ClearingReference};
 use tercet_iso20022::write::camt053::{self, Balance};
 use tercet_iso20022::write::csv::{Cell, CsvWriter};
-use tercet_iso20022::write::derived_id;
 use tercet_iso20022::write::file::FileNames;
-use tercet_iso20022::write::xml::{Heading, amount_fits, is_bic};
+use tercet_iso20022::write::xml::{Heading, amount_fits};
 use tercet_proto::canonical::{DayRow, Placed};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;

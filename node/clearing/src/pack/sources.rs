@@ -10,7 +10,8 @@ use std::path::Path;
 
 use tercet_base::hex::decode as unhex;
 use tercet_base::input;
-use tercet_iso20022::write::xml::{MAX_AMOUNT, amount_fits};
+use tercet_interbank::MAX_AMOUNT;
+use tercet_iso20022::write::xml::amount_fits;
 use tercet_proto::canonical::{
     BodyView, CreationRecord, CurrencySpec, DayRecord, DayRow, Hash, Reader, SealView, chain, merkle, sha256,
 };

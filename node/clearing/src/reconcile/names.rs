@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tercet_iso20022::write::xml::{account_id, is_bic, member_id};
+use tercet_interbank::is_bic;
+use tercet_iso20022::write::xml::{account_id, member_id};
 use tercet_proto::text::spelling::plain_form;
 
 use super::error::FileError;

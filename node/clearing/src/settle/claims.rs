@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use tercet_iso20022::write::derived_id;
+use tercet_interbank::derived_id;
 use tercet_proto::limits::MAX_ACCOUNT_BYTES;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};

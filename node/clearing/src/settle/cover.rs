@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde_json::json;
-use tercet_iso20022::write::derived_id;
-use tercet_iso20022::write::pacs009::Transfer;
-use tercet_iso20022::write::xml::MAX_AMOUNT;
+use tercet_interbank::MAX_AMOUNT;
+use tercet_interbank::Transfer;
+use tercet_interbank::derived_id;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;

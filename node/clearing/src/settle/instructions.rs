@@ -7,10 +7,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access};
+use tercet_interbank::Transfer;
 use tercet_iso20022::message::{Message, Transaction};
 use tercet_iso20022::read::{load, read_xml};
 use tercet_iso20022::write::csv::{Cell, CsvWriter};
-use tercet_iso20022::write::pacs009::{self, Instructions, Transfer};
+use tercet_iso20022::write::pacs009::{self, Instructions};
 use tercet_iso20022::write::xml::Heading;
 use tercet_proto::reason::Reason;
 

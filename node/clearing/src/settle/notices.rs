@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use tercet_interbank::Transfer;
 use tercet_iso20022::write::camt::Account;
 use tercet_iso20022::write::camt054::{self, Notification};
 use tercet_iso20022::write::file::{FileNames, NewFile};
-use tercet_iso20022::write::pacs009::Transfer;
 use tercet_iso20022::write::xml::Heading;
 use tercet_iso20022::write::{WriteError, decimal};
 use tercet_proto::v1;

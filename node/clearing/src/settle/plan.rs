@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use tercet_iso20022::write::pacs009::Transfer;
-use tercet_iso20022::write::xml::MAX_AMOUNT;
-use tercet_iso20022::write::{derived_id, derived_uetr};
+use tercet_interbank::MAX_AMOUNT;
+use tercet_interbank::Transfer;
+use tercet_interbank::{derived_id, derived_uetr};
 use tercet_proto::canonical::Hash;
 use tercet_proto::limits::MAX_POSTINGS;
 use tercet_proto::v1;

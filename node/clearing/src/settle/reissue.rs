@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use tercet_iso20022::write::pacs009::Transfer;
+use tercet_interbank::Transfer;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1::settlement::Stage;

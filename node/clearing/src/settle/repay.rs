@@ -5,7 +5,7 @@
 
 use serde::Deserialize;
 use serde_json::json;
-use tercet_iso20022::write::derived_id;
+use tercet_interbank::derived_id;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -24,10 +24,9 @@ use super::record::{Record, payload};
 use super::step::Task;
 use super::trust::{against_author, describe};
 use super::waterfall::{Part, give_back};
-use crate::Notice;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
-use crate::{once, records};
+use crate::{Notice, once, records};
 
 /// Late money that has arrived.
 #[derive(Debug, Clone, Default)]

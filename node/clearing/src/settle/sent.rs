@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use tercet_interbank::Transfer;
 use tercet_iso20022::message::{Message, MessageType, minor_units};
 use tercet_iso20022::read::{Form, load, read_xml};
 use tercet_iso20022::write::decimal;
-use tercet_iso20022::write::pacs009::Transfer;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
@@ -57,7 +57,7 @@ pub(super) struct Sent {
 
 /// A bank's name as the reader gives it.
 fn as_read(bank: &str) -> String {
-    let is_main_office = bank.len() == 11 && tercet_iso20022::write::xml::is_bic(bank);
+    let is_main_office = bank.len() == 11 && tercet_interbank::is_bic(bank);
     bank.strip_suffix("XXX").filter(|_| is_main_office).unwrap_or(bank).trim().to_owned()
 }
 

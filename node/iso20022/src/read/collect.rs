@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tercet_interbank::is_bic;
 use tercet_proto::text::quote;
 
 use super::Contents;
@@ -15,7 +16,6 @@ use super::layout::{self, Node};
 use crate::message::judge::{self, Sum};
 use crate::message::values::{Field, Row, Rows, Values, offset};
 use crate::message::{AccountReport, Balance, Direction, Message, MessageType, StatedDate};
-use crate::write::xml::is_bic;
 
 /// What the messages of any file may take beside their values. A larger file may take its size twice more.
 const SPARE_BYTES: usize = 16 << 20;

@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 
+use tercet_interbank::is_bic;
 use tercet_proto::canonical::CurrencySpec;
 
 use super::amount::Amount;
@@ -13,7 +14,6 @@ use super::date::{DAY_NUMBERS, Orders};
 use super::error::Cause;
 use super::header::folded;
 use super::rows::currency_code;
-use crate::write::xml::is_bic;
 
 /// What sums and lists of banks are headed with. A word in Latin letters counts only as a whole.
 const REPORT_WORDS: &str = "total totals subtotal sum summary pivot count net balance position positions limit cap average rate \

@@ -4,13 +4,14 @@
 
 use std::borrow::Cow;
 
+use tercet_interbank::derived_id;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
 
+use super::WriteError;
 use super::xml::{Definition, Heading, Xml, account_id};
-use super::{WriteError, derived_id};
 
 /// The account of a statement or notification, in one currency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

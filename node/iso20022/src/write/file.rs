@@ -8,8 +8,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access};
-
-use super::derived_id;
+use tercet_interbank::derived_id;
 
 /// Leaves room for a suffix within the 255 bytes of common file systems. A name of 64 bytes always fits.
 const MAX_NAME_BYTES: usize = 200;

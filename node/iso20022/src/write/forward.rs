@@ -15,13 +15,15 @@ use std::collections::HashMap;
 use std::io::Write;
 use std::sync::LazyLock;
 
+use tercet_interbank::derived_id;
+use tercet_interbank::{MAX_AMOUNT, passes_for_bic};
 use tercet_proto::v1;
 
 use self::schema::{Type, Writer};
 use self::tree::{Element, Texts};
 use super::pacs002::NOT_PROVIDED;
-use super::xml::{Definition, Heading, MAX_AMOUNT, Xml, member_id, passes_for_bic};
-use super::{WriteError, decimal, derived_id};
+use super::xml::{Definition, Heading, Xml, member_id};
+use super::{WriteError, decimal};
 use crate::message::{MessageType, minor_units};
 
 /// What the payment's element tells the bank that gets it back.

@@ -4,25 +4,13 @@
 
 use std::io::Write;
 
-use super::xml::{Definition, Heading, MAX_AMOUNT, Xml};
+use tercet_interbank::MAX_AMOUNT;
+use tercet_interbank::Transfer;
+
+use super::xml::{Definition, Heading, Xml};
 use super::{WriteError, decimal};
 
 const DEFINITION: Definition = Definition { name: "pacs.009.001.08", root: "FICdtTrf" };
-
-/// One transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transfer {
-    /// Its `InstrId`, `EndToEndId` and `TxId`: 1 to 35 characters.
-    pub id: String,
-    /// Its UETR.
-    pub uetr: String,
-    /// The bank that pays.
-    pub debtor: String,
-    /// The bank that is paid.
-    pub creditor: String,
-    /// In minor units. [`MAX_AMOUNT`] always fits.
-    pub amount: u64,
-}
 
 /// Transactions of one date and currency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,25 +8,16 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io;
 
+use tercet_base::hex::encode as hex;
+use tercet_interbank::MAX_AMOUNT;
+use tercet_interbank::passes_for_bic;
 use tercet_proto::canonical::{BusinessDate, sha256};
 use time::OffsetDateTime;
 
-use super::{WriteError, decimal, hex};
-
-/// The most minor units that fit the schemas' 18 digits in every currency.
-pub const MAX_AMOUNT: i64 = 999_999_999_999_999_999;
+use super::{WriteError, decimal};
 
 /// Deeper elements share a line, so that a statement has one line for each entry.
 const LINE_DEPTH: usize = 3;
-
-/// The codes of ISO 3166, and AN, EU and XK.
-const COUNTRIES: &str = "\
-    AD AE AF AG AI AL AM AN AO AQ AR AS AT AU AW AX AZ BA BB BD BE BF BG BH BI BJ BL BM BN BO BQ BR BS BT BV BW BY BZ CA CC CD CF \
-    CG CH CI CK CL CM CN CO CR CU CV CW CX CY CZ DE DJ DK DM DO DZ EC EE EG EH ER ES ET EU FI FJ FK FM FO FR GA GB GD GE GF GG GH \
-    GI GL GM GN GP GQ GR GS GT GU GW GY HK HM HN HR HT HU ID IE IL IM IN IO IQ IR IS IT JE JM JO JP KE KG KH KI KM KN KP KR KW KY \
-    KZ LA LB LC LI LK LR LS LT LU LV LY MA MC MD ME MF MG MH MK ML MM MN MO MP MQ MR MS MT MU MV MW MX MY MZ NA NC NE NF NG NI NL \
-    NO NP NR NU NZ OM PA PE PF PG PH PK PL PM PN PR PS PT PW PY QA RE RO RS RU RW SA SB SC SD SE SG SH SI SJ SK SL SM SN SO SR SS \
-    ST SV SX SY SZ TC TD TF TG TH TJ TK TL TM TN TO TR TT TV TW TZ UA UG UM US UY UZ VA VC VE VG VI VN VU WF WS XK YE YT ZA ZM ZW";
 
 /// A message type in one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +31,7 @@ pub struct Definition {
 /// What every message says of itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heading<'a> {
-    /// `MsgId`: 1 to 35 characters. See [`super::derived_id`].
+    /// `MsgId`: 1 to 35 characters. See [`tercet_interbank::derived_id`].
     pub id: &'a str,
     /// `CreDtTm`, in microseconds since 1970.
     pub created_us: i64,
@@ -59,22 +50,6 @@ pub struct Xml {
     depth: usize,
     /// A bank that is known to have no BIC, whatever its name looks like.
     member: Option<String>,
-}
-
-/// Whether a text has the form of a BIC.
-#[must_use]
-pub fn is_bic(text: &str) -> bool {
-    let fits =
-        |(at, byte): (usize, u8)| byte.is_ascii_uppercase() || (byte.is_ascii_digit() && at != 4 && at != 5);
-    matches!(text.len(), 8 | 11) && text.bytes().enumerate().all(fits)
-}
-
-/// Whether a name is taken for a BIC. Any word of eight capitals has the form, so letters alone have to name a country, and no `BANK`.
-#[must_use]
-pub fn passes_for_bic(name: &str) -> bool {
-    is_bic(name)
-        && (name.bytes().take(8).any(|byte| byte.is_ascii_digit())
-            || COUNTRIES.contains(&name[4..6]) && &name[4..8] != "BANK")
 }
 
 pub(super) fn is_uetr(text: &str) -> bool {

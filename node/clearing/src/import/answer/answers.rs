@@ -9,13 +9,14 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access};
+use tercet_interbank::derived_id;
+use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::csv::{Cell, CsvWriter};
 use tercet_iso20022::write::file::NewFile;
 use tercet_iso20022::write::pacs002::{
     self, Counts, GroupStatus, NOT_PROVIDED, StatusReason, TransactionStatus,
 };
 use tercet_iso20022::write::xml::Heading;
-use tercet_iso20022::write::{WriteError, derived_id};
 use tercet_proto::canonical::Sha256;
 
 use crate::context::Host;

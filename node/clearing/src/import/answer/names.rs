@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use tercet_iso20022::write::xml::passes_for_bic;
+use tercet_interbank::passes_for_bic;
 use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
 use tercet_proto::text::shown;
 use unicode_normalization::UnicodeNormalization;

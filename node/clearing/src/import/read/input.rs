@@ -6,12 +6,12 @@ use std::collections::HashSet;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use tercet_interbank::derived_id;
 use tercet_iso20022::message::{
     Amount, Fault, FaultCode, Message, MessageType, OtherMessage, Particulars, Transaction,
 };
 use tercet_iso20022::read::Form;
 use tercet_iso20022::table::{Payment, Payments};
-use tercet_iso20022::write::derived_id;
 use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_ledger::payment::is_given;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, Sha256, sha256};

@@ -5,10 +5,11 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use tercet_interbank::is_bic;
 use tercet_proto::canonical::BusinessDate;
 
 use super::tree::Element;
-use crate::write::xml::{is_allowed, is_bic, is_uetr};
+use crate::write::xml::{is_allowed, is_uetr};
 
 /// Texts for people, which are cut if they are too long. A cut identifier might be somebody else's, so any other text is left out.
 const PROSE: [&str; 4] = ["Nm", "AdrLine", "Ustrd", "AddtlInf"];
