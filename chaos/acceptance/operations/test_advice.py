@@ -12,9 +12,9 @@ from kit import ROOT, TERCET
 
 # Code whose path does not name its command. Each of these commands must have each flag.
 PRINTED_BY = {
-    "node/clearing/src/failure.rs": ["append", "import", "settle prepare"],
-    "node/clearing/src/geo.rs": ["settle prepare", "settle cover", "settle repay"],
-    "node/clearing/src/overrides.rs": ["day cut", "day seal", "session close", "settle prepare"],
+    "node/settlement/src/failure.rs": ["append", "import", "settle prepare"],
+    "node/settlement/src/geo.rs": ["settle prepare", "settle cover", "settle repay"],
+    "node/settlement/src/overrides.rs": ["day cut", "day seal", "session close", "settle prepare"],
     "node/cli/src/common/anyway.rs": ["day cut", "day seal", "session close", "settle prepare"],
     "node/cli/src/common/approvals.rs": ["takeover", "access apply"],
     "node/cli/src/common/doubted.rs": ["backup verify", "restore plan"],
@@ -45,9 +45,9 @@ PRINTED_BY = {
 # Code that also puts other commands' lines together from pieces.
 ASSEMBLES = {
     # `append` words a doubt itself.
-    "node/clearing/src/failure.rs": ["day cut"],
+    "node/settlement/src/failure.rs": ["day cut"],
     "node/clearing/src/import/answer/missing.rs": ["journal create", "journal amend", "account declare"],
-    "node/clearing/src/notice.rs": ["import", "deliver", "backup run", "restore plan"],
+    "node/settlement/src/notice.rs": ["import", "deliver", "backup run", "restore plan"],
     "node/cli/src/common/advice.rs": ["takeover", "settle prepare", "recovery write-off", "policy set", "journal create"],
     "node/cli/src/common/exit.rs": ["salvage"],
     "node/cli/src/common/questions.rs": ["journal decide", "account declare"],

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, future};
+use tercet_clearing::Reads;
 use tercet_clearing::records::timeout_key;
 use tercet_clearing::{Host, Journals, Reply};
 use tercet_ledger::ledger::{
@@ -326,7 +327,7 @@ impl Memory {
     }
 }
 
-impl Journals for Memory {
+impl Reads for Memory {
     fn topology(&self) -> Reply<'_, v1::TopologyInfo> {
         self.answer(|_| {
             Ok(v1::TopologyInfo { level: tercet_datadir::level::SPOKEN.into(), ..Default::default() })
@@ -337,34 +338,8 @@ impl Journals for Memory {
         self.answer(|_| Ok(v1::AccessTable::default()))
     }
 
-    fn create_journal(&self, request: v1::CreateJournalRequest) -> Reply<'_, v1::Journal> {
-        self.answer(|state| {
-            state.apply(&PreparedCommand::new(&Command::CreateJournal(JournalSettings::from_request(
-                &request,
-            )?))?)?;
-            state.name.clone_from(&request.name);
-            let first = v1::Entry {
-                key: conversion::amendment_key(1),
-                kind: Kind::Amendment.into(),
-                business_date: request.business_date,
-                body: Some(Body::Amendment(conversion::amendment(&[]).into())),
-                ..Default::default()
-            };
-            state.append(v1::AppendRequest {
-                journal: request.name,
-                entries: vec![first],
-                ..Default::default()
-            })?;
-            state.journal()
-        })
-    }
-
     fn get_journal<'a>(&'a self, _: &'a str) -> Reply<'a, v1::Journal> {
         self.answer(|state| state.journal())
-    }
-
-    fn append(&self, request: v1::AppendRequest) -> Reply<'_, v1::AppendResponse> {
-        self.answer(|state| state.append(request))
     }
 
     fn get_entry(&self, request: v1::GetEntryRequest) -> Reply<'_, v1::StoredEntry> {
@@ -432,12 +407,40 @@ impl Journals for Memory {
         self.answer(|state| Ok(state.statement(request)))
     }
 
-    fn find_entries<'a>(&'a self, request: &'a v1::FindEntriesRequest) -> Reply<'a, Found> {
-        self.answer(|state| state.find(request))
-    }
-
     fn nonce(&self) -> u64 {
         self.state().entries.len() as u64
+    }
+}
+
+impl Journals for Memory {
+    fn create_journal(&self, request: v1::CreateJournalRequest) -> Reply<'_, v1::Journal> {
+        self.answer(|state| {
+            state.apply(&PreparedCommand::new(&Command::CreateJournal(JournalSettings::from_request(
+                &request,
+            )?))?)?;
+            state.name.clone_from(&request.name);
+            let first = v1::Entry {
+                key: conversion::amendment_key(1),
+                kind: Kind::Amendment.into(),
+                business_date: request.business_date,
+                body: Some(Body::Amendment(conversion::amendment(&[]).into())),
+                ..Default::default()
+            };
+            state.append(v1::AppendRequest {
+                journal: request.name,
+                entries: vec![first],
+                ..Default::default()
+            })?;
+            state.journal()
+        })
+    }
+
+    fn append(&self, request: v1::AppendRequest) -> Reply<'_, v1::AppendResponse> {
+        self.answer(|state| state.append(request))
+    }
+
+    fn find_entries<'a>(&'a self, request: &'a v1::FindEntriesRequest) -> Reply<'a, Found> {
+        self.answer(|state| state.find(request))
     }
 }
 

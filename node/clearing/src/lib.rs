@@ -7,8 +7,6 @@
 //!
 //! Invariant: nothing here prints, reads the wall clock, or depends on a random order.
 
-pub mod amounts;
-mod context;
 pub mod conversion;
 pub mod counterparties;
 pub mod day;
@@ -16,28 +14,17 @@ pub mod day;
 pub mod deliver;
 #[allow(missing_docs)]
 pub mod ends;
-mod failure;
-pub mod geo;
 mod hashed;
 #[allow(missing_docs)]
 pub mod holds;
-pub mod house;
 #[allow(missing_docs)]
 pub mod import;
 #[allow(missing_docs)]
 pub mod inclusion;
-mod notice;
-#[allow(missing_docs)]
-pub mod once;
-#[allow(missing_docs)]
-pub mod overrides;
 #[allow(missing_docs)]
 pub mod pack;
-pub mod participants;
 #[allow(missing_docs)]
 pub mod reconcile;
-#[allow(missing_docs)]
-pub mod reservations;
 #[allow(missing_docs)]
 pub mod schedule;
 #[allow(missing_docs)]
@@ -48,8 +35,9 @@ pub mod statement;
 pub mod text;
 pub mod typed;
 
-pub use context::{Context, Host, Journals, Progress, Reply, Work};
+pub use context::{Context, Host, Journals, Progress, Reads, Reply, Work};
 pub use failure::closed_local_port;
 pub use failure::{Failure, FailureKind, describe_refusal};
-pub use notice::Notice;
 pub use tercet_ledger::records;
+pub use tercet_settlement::{Notice, amounts, geo, house, once, overrides, participants, reservations};
+use tercet_settlement::{context, failure};

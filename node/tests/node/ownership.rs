@@ -227,8 +227,9 @@ fn clearing_and_recovery_neither_print_nor_read_the_clock() {
         "spawn_blocking",
     ];
     let mut strays = Vec::new();
-    for (path, text) in
-        all_sources().iter().filter(|(path, _)| allowed(path, &["node/clearing/*", "node/recovery/*"]))
+    for (path, text) in all_sources()
+        .iter()
+        .filter(|(path, _)| allowed(path, &["node/clearing/*", "node/settlement/*", "node/recovery/*"]))
     {
         for (number, line) in code_lines(text) {
             let is_nonce = path.ends_with("/context.rs") && line.contains("rand::");

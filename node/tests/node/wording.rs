@@ -8,12 +8,12 @@ use std::path::Path;
 
 /// The sources of what a node answers.
 const ANSWERING: &[&str] = &[
-    "node/clearing/src/settle/books.rs",
-    "node/clearing/src/settle/doubts.rs",
-    "node/clearing/src/settle/exposure.rs",
-    "node/clearing/src/settle/load.rs",
-    "node/clearing/src/settle/outline.rs",
-    "node/clearing/src/settle/risks.rs",
+    "node/settlement/src/planning/books.rs",
+    "node/settlement/src/planning/doubts.rs",
+    "node/settlement/src/planning/exposure.rs",
+    "node/settlement/src/planning/load.rs",
+    "node/settlement/src/planning/outline.rs",
+    "node/settlement/src/planning/risks.rs",
     "node/datadir/src",
     "node/ledger/src",
     "node/replica/src",

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryFutureExt, future};
+use tercet_clearing::Reads;
 use tercet_clearing::{Context, Failure, FailureKind, Host, Journals, Reply};
 use tercet_proto::client::{ClientError, Found, Statement};
 use tercet_proto::reason::{Outcome, Reason, Retry};
@@ -202,7 +203,7 @@ fn find_all(desk: Desk, request: v1::FindEntriesRequest) -> Answer<Found> {
     .boxed()
 }
 
-impl Journals for Connection {
+impl Reads for Connection {
     fn topology(&self) -> Reply<'_, v1::TopologyInfo> {
         let first = self.topology.clone();
         future::ok(match self.leader(0).and_then(|node| node.desk()) {
@@ -224,20 +225,8 @@ impl Journals for Connection {
         future::ready(OPERATORS.contains(&&*self.author).then_some(table).ok_or_else(denied)).boxed()
     }
 
-    fn create_journal(&self, request: v1::CreateJournalRequest) -> Reply<'_, v1::Journal> {
-        self.run(true, request, made)
-    }
-
     fn get_journal<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
         self.ask(v1::GetJournalRequest { name: name.to_owned(), ..Default::default() })
-    }
-
-    fn journal_to_deliver<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
-        self.ask(v1::GetJournalRequest { name: name.to_owned(), with_delivery: true, ..Default::default() })
-    }
-
-    fn append(&self, request: v1::AppendRequest) -> Reply<'_, v1::AppendResponse> {
-        self.run(true, (Some(self.author.clone()), request), appended_by)
     }
 
     fn get_entry(&self, request: v1::GetEntryRequest) -> Reply<'_, v1::StoredEntry> {
@@ -277,12 +266,26 @@ impl Journals for Connection {
         self.run(false, request.clone(), whole_statement)
     }
 
-    fn find_entries<'a>(&'a self, request: &'a v1::FindEntriesRequest) -> Reply<'a, Found> {
-        self.run(false, request.clone(), find_all)
-    }
-
     fn nonce(&self) -> u64 {
         self.nonce.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl Journals for Connection {
+    fn create_journal(&self, request: v1::CreateJournalRequest) -> Reply<'_, v1::Journal> {
+        self.run(true, request, made)
+    }
+
+    fn journal_to_deliver<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
+        self.ask(v1::GetJournalRequest { name: name.to_owned(), with_delivery: true, ..Default::default() })
+    }
+
+    fn append(&self, request: v1::AppendRequest) -> Reply<'_, v1::AppendResponse> {
+        self.run(true, (Some(self.author.clone()), request), appended_by)
+    }
+
+    fn find_entries<'a>(&'a self, request: &'a v1::FindEntriesRequest) -> Reply<'a, Found> {
+        self.run(false, request.clone(), find_all)
     }
 }
 

@@ -211,7 +211,7 @@ impl House<'_> {
                 reference: format!("RTGS-{session}"),
             };
             let planned = self.insist(0, self.order(0, session, None), async |context, order| {
-                let plan = settle::outline(context, &request).await?;
+                let plan = settle::outline(context.journals, context.host, &request).await?;
                 if let Some(append) = if stage == Stage::Prepared { &plan.prepare } else { &plan.finalise } {
                     let send = || context.journals.append(append.clone());
                     order.overrides.run(context.journals, JOURNAL, send).await?;
@@ -404,9 +404,8 @@ mod tests {
             self.prepare(&session).await?;
 
             let [first, second] = [0, 1].map(|client| Connection::new(self.cluster, OPERATORS[0], client));
-            let plan = async |connection: &Connection| {
-                settle::outline(Context { journals: connection, host: connection }, &request).await
-            };
+            let plan =
+                async |connection: &Connection| settle::outline(connection, connection, &request).await;
             let book = async |plan: Result<v1::SettlementPlan, Failure>| {
                 let Some(finalise) = plan.map_err(blocked("a plan"))?.finalise else { return Ok(()) };
                 first.append(finalise).await.map(drop).map_err(|error| format!("session {number}: {error}"))

@@ -7,17 +7,17 @@ use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
+use tercet_settlement::planning::books::{Books, balance_of, refused};
+use tercet_settlement::planning::doubts::of_reference;
+use tercet_settlement::planning::findings::{Cause, Findings, name_step};
+use tercet_settlement::planning::instructions::Out;
+use tercet_settlement::planning::load::load;
+use tercet_settlement::planning::order::{Done, Order};
+use tercet_settlement::planning::place::{Attempts, Conditions, confirm, place_step};
+use tercet_settlement::planning::plan::{Nets, credit_of};
+use tercet_settlement::planning::record::{Record, Step};
 
-use super::books::{Books, balance_of, refused};
-use super::doubts::of_reference;
-use super::findings::{Cause, Findings, name_step};
-use super::instructions::Out;
-use super::load::load;
 use super::notices::Notices;
-use super::order::{Done, Order};
-use super::place::{Attempts, Conditions, confirm, place_step};
-use super::plan::{Nets, credit_of};
-use super::record::{Record, Step};
 use crate::Notice;
 use crate::amounts::minor_units;
 use crate::context::Context;
@@ -43,8 +43,8 @@ pub async fn correct(
     stage: Stage,
     reference: &str,
 ) -> Result<Corrected, Failure> {
-    let attempts = Attempts::new(context);
-    attempts.run(|| attempt(attempts.context(), order, stage, reference)).await
+    let attempts = Attempts::new(context.host);
+    attempts.run(|| attempt(attempts.context(context.journals), order, stage, reference)).await
 }
 
 async fn attempt(

@@ -14,20 +14,20 @@ use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
+use tercet_settlement::planning::books::{Books, participant_of, refused};
+use tercet_settlement::planning::claims::is_own;
+use tercet_settlement::planning::deed::{Cover, Deed};
+use tercet_settlement::planning::exposure::{Exposure, Item, Standing};
+use tercet_settlement::planning::findings::Cause;
+use tercet_settlement::planning::instructions::{instructions, pay_ins, to_cancel};
+use tercet_settlement::planning::order::{Done, Order};
+use tercet_settlement::planning::place::Attempts;
+use tercet_settlement::planning::plan::Which;
+use tercet_settlement::planning::waterfall::{Shortfall, Source, Tier, Weights, draw};
 
-use super::books::{Books, participant_of, refused};
-use super::claims::is_own;
-use super::deed::{Cover, Deed};
-use super::exposure::{Exposure, Item, Standing};
-use super::findings::Cause;
-use super::instructions::{instructions, pay_ins, to_cancel};
-use super::order::{Done, Order};
-use super::place::Attempts;
-use super::plan::Which;
 use super::shares::shares;
 use super::sources::{LargestDebtors, balance_in, cover_two, floor_of, sources};
 use super::step::Task;
-use super::waterfall::{Shortfall, Source, Tier, Weights, draw};
 use crate::Notice;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
@@ -110,8 +110,8 @@ pub async fn largest_debtors(
 
 /// Books a cover, or finds the one that was booked, and writes its files.
 pub async fn cover(context: Context<'_>, order: &Order, args: &CoverOrder) -> Result<Covered, Failure> {
-    let attempts = Attempts::new(context);
-    attempts.run(|| attempt(attempts.context(), order, args)).await
+    let attempts = Attempts::new(context.host);
+    attempts.run(|| attempt(attempts.context(context.journals), order, args)).await
 }
 
 async fn attempt(context: Context<'_>, order: &Order, args: &CoverOrder) -> Result<Covered, Failure> {

@@ -10,16 +10,16 @@ use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
+use tercet_settlement::planning::books::{Books, name_of, refused, settlement_in, stage_in};
+use tercet_settlement::planning::doubts::{final_step_name, of_final, of_lost_steps};
+use tercet_settlement::planning::findings::accept;
+use tercet_settlement::planning::instructions::{Out, instructions, last_value_date};
+use tercet_settlement::planning::load::load;
+use tercet_settlement::planning::order::Order;
+use tercet_settlement::planning::place::{Attempts, Conditions};
+use tercet_settlement::planning::plan::Which;
 
-use super::books::{Books, name_of, refused, settlement_in, stage_in};
-use super::doubts::{final_step_name, of_final, of_lost_steps};
-use super::findings::accept;
-use super::instructions::{Out, instructions, last_value_date};
-use super::load::load;
 use super::notices::Notices;
-use super::order::Order;
-use super::place::{Attempts, Conditions};
-use super::plan::Which;
 use super::sent::Sent;
 use super::stages::{Reached, add_files, after, settled_already};
 use crate::context::Context;
@@ -35,8 +35,8 @@ pub async fn finalise(
     reference: &str,
     expect: &[PathBuf],
 ) -> Result<Vec<Reached>, Failure> {
-    let attempts = Attempts::new(context);
-    attempts.run(|| attempt(attempts.context(), order, reference, expect)).await
+    let attempts = Attempts::new(context.host);
+    attempts.run(|| attempt(attempts.context(context.journals), order, reference, expect)).await
 }
 
 async fn attempt(
@@ -150,7 +150,7 @@ async fn book(
     (entries, conditions): (Vec<v1::Entry>, Vec<v1::Condition>),
     reference: &str,
 ) -> Result<(u64, bool), Failure> {
-    let (client, journal, number) = (books.client, &books.journal.name, books.session.number);
+    let (client, journal, number) = (books.writer()?, &books.journal.name, books.session.number);
     let append = |entries| {
         client.append(request(journal, entries, conditions.clone(), v1::DurabilityClass::Unspecified))
     };

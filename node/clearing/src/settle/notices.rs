@@ -15,14 +15,14 @@ use tercet_iso20022::write::{WriteError, decimal};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::settlement::Stage;
+use tercet_settlement::planning::books::{Books, name_of, participant_of};
+use tercet_settlement::planning::claims::{claim_account, owner_of};
+use tercet_settlement::planning::deed::{Cover, Repay};
+use tercet_settlement::planning::instructions::{Instruction, Out, instructions, prefix};
+use tercet_settlement::planning::plan::{Which, difference};
+use tercet_settlement::planning::record::{Record, Step};
+use tercet_settlement::planning::waterfall::Shortfall;
 
-use super::books::{Books, name_of, participant_of};
-use super::claims::{claim_account, owner_of};
-use super::deed::{Cover, Repay};
-use super::instructions::{Instruction, Out, instructions, prefix};
-use super::plan::{Which, difference};
-use super::record::{Record, Step};
-use super::waterfall::Shortfall;
 use crate::amounts::digits_of;
 use crate::failure::Failure;
 

@@ -8,29 +8,26 @@ use std::collections::BTreeSet;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
+use tercet_settlement::planning::books::{Books, refused, stage_in};
+use tercet_settlement::planning::exposure::Exposure;
+use tercet_settlement::planning::findings::{List, accept};
+use tercet_settlement::planning::instructions::{Out, instructions};
+use tercet_settlement::planning::load::load;
+use tercet_settlement::planning::order::Order;
+use tercet_settlement::planning::place::{Attempts, accept_city_only, may_stay_in_city};
+use tercet_settlement::planning::plan::{Which, difference};
+use tercet_settlement::planning::prepared::{assess, conditions, left_of, new_entry, payees, step_name};
+use tercet_settlement::planning::record::{Record, Terms};
+use tercet_settlement::planning::restored::add_risk_of_restore;
 
-use super::books::{Books, refused, stage_in};
-use super::doubts::{of_payouts, of_value_date};
-use super::exposure::Exposure;
-use super::findings::{Findings, List, accept, name_step};
-use super::funding::of_funding;
-use super::instructions::{File, Out, instructions};
-use super::load::load;
-use super::order::Order;
-use super::place::{Attempts, Conditions, accept_city_only, may_stay_in_city};
-use super::plan::{Nets, Which, difference};
-use super::record::{Record, Terms};
-use super::restored::add_risk_of_restore;
-use super::risks::risks;
+use super::files::File;
 use super::sent::Sent;
 use super::stages::{Reached, add_files, after, settled_already};
 use crate::Notice;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::geo::{Reach, append_all_geo, append_geo};
-use crate::once;
 use crate::overrides::{Doubt, Overrides};
 
 /// The instructions that exist already.
@@ -43,13 +40,13 @@ struct Earlier {
 
 /// Brings a session to PREPARED, and writes its instructions.
 pub async fn prepare(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Failure> {
-    let attempts = Attempts::new(context);
-    attempts.run(|| attempt(attempts.context(), order)).await
+    let attempts = Attempts::new(context.host);
+    attempts.run(|| attempt(attempts.context(context.journals), order)).await
 }
 
 async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Failure> {
     let books = Books::load(context, order).await?;
-    let sent = order.after_restore.files(&books)?;
+    let sent = Sent::before_restore(&order.after_restore, &books)?;
     let currencies = unsettled_currencies(&books, &order.currencies, &sent)?;
     let earlier =
         Earlier { sent, there: Sent::read_own(&books, order.instructions().map(|out| out.folder))? };
@@ -148,36 +145,6 @@ fn unsettled_currencies(
     Ok(currencies)
 }
 
-/// What speaks against the instructions of a record. `nets` are by account.
-pub(super) async fn assess(
-    books: &Books<'_>,
-    (sessions, exposure): (&[v1::Session], &Exposure),
-    (currency, record, nets): (&str, &Record, &Nets),
-) -> Result<Findings, Failure> {
-    let (mut found, is_new) = (exposure.found.clone(), record.prepared.is_none());
-    let (left, date) = (left_of(books, currency, record)?, record.terms.value_date(&books.session));
-    // Instructions that are older than their PREPARED have their date already.
-    let is_date_open = is_new && record.terms.created_us.is_none();
-    if !left.is_empty() && record.reissues().next().is_none() {
-        let mut of_date = Findings::default();
-        of_value_date(books, sessions, date, is_new && record.terms.value_date.is_some(), &mut of_date);
-        if !is_date_open {
-            of_date.demote_risks();
-        }
-        found.extend(&of_date);
-    }
-    if is_new {
-        risks(books, sessions, currency, nets, &mut found.risks).await?;
-        of_funding(books, sessions, currency, &mut found.risks).await?;
-    }
-    of_payouts(books, exposure, (payees(&left), currency, date), &mut found);
-    Ok(found)
-}
-
-pub(super) fn step_name(books: &Books<'_>, currency: &str) -> String {
-    name_step(books, "PREPARED", currency)
-}
-
 /// `terms_of` has seen the files that were sent before a restore, or the word that there are none. The leader sees neither.
 async fn record_restore_waiver(books: &Books<'_>, step: &str) -> Result<(), Failure> {
     if !books.journal.production {
@@ -189,43 +156,7 @@ async fn record_restore_waiver(books: &Books<'_>, step: &str) -> Result<(), Fail
         &[Doubt::Restored],
         "the operator has stated which instructions were sent before the restore",
     );
-    Ok(overrides.record(books.client, &books.journal, &risks.by_doubt(step)).await?)
-}
-
-fn payees(nets: &Nets) -> impl Iterator<Item = &str> {
-    nets.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str())
-}
-
-/// The conditions of a new PREPARED: nobody whom it pays has defaulted since `books` were read.
-pub(super) fn conditions(
-    books: &Books<'_>,
-    exposure: &Exposure,
-    currency: &str,
-    record: &Record,
-) -> Result<Vec<v1::Condition>, Failure> {
-    let mut conditions = Conditions::default();
-    conditions.same_debts(books, exposure, payees(&left_of(books, currency, record)?));
-    Ok(conditions.into_proto())
-}
-
-/// The entry of a new PREPARED. If another entry has its key, it gets one that nobody can have used.
-pub(super) async fn new_entry(
-    books: &Books<'_>,
-    currency: &str,
-    terms: &Terms,
-) -> Result<v1::Entry, Failure> {
-    let entry = terms.entry(books.subject(currency))?;
-    match once::get(books.client, &books.journal.name, By::Key(entry.key.clone())).await {
-        Err(error) if once::is_refused_as(&error, Reason::EntryNotFound) => Ok(entry),
-        // Another operator has just appended the same.
-        Ok(stored) if stored.entry.as_ref() == Some(&entry) => Ok(entry),
-        Ok(_) => Ok(v1::Entry { key: format!("{}-{:016x}", entry.key, books.client.nonce()), ..entry }),
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn left_of(books: &Books<'_>, currency: &str, record: &Record) -> Result<Nets, Failure> {
-    Ok(difference(&books.by_participant(currency)?, &record.terms.sent))
+    Ok(overrides.record(books.writer()?, &books.journal, &risks.by_doubt(step)).await?)
 }
 
 /// The files of the last round.
@@ -314,7 +245,7 @@ async fn place(
     currency: &str,
     planned: Record,
 ) -> Result<Record, Failure> {
-    let (client, journal) = (books.client, &books.journal.name);
+    let (client, journal) = (books.writer()?, &books.journal.name);
     let step = step_name(books, currency);
     let anyway = may_stay_in_city(books, &step).await?;
     let (receipt, reach) = match planned.prepared.as_ref().and_then(|stored| stored.entry.as_ref()) {

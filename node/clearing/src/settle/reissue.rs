@@ -9,17 +9,19 @@ use tercet_interbank::Transfer;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1::settlement::Stage;
+use tercet_settlement::planning::books::{Books, refused};
+use tercet_settlement::planning::deed::{Deed, Reissue};
+use tercet_settlement::planning::doubts::{is_past, of_payouts};
+use tercet_settlement::planning::exposure::Exposure;
+use tercet_settlement::planning::findings::Cause;
+use tercet_settlement::planning::instructions::{
+    Instruction, instructions, newest, originals, pay_ins, reissued,
+};
+use tercet_settlement::planning::order::{Done, Order};
+use tercet_settlement::planning::place::Attempts;
+use tercet_settlement::planning::plan::{Leg, Which};
+use tercet_settlement::planning::record::Record;
 
-use super::books::{Books, refused};
-use super::deed::{Deed, Reissue};
-use super::doubts::{is_past, of_payouts};
-use super::exposure::Exposure;
-use super::findings::Cause;
-use super::instructions::{Instruction, instructions, newest, originals, pay_ins, reissued};
-use super::order::{Done, Order};
-use super::place::Attempts;
-use super::plan::{Leg, Which};
-use super::record::Record;
 use super::step::Task;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -52,8 +54,8 @@ pub(super) enum Choice {
 
 /// Books a reissue, or finds the one that was booked, and writes its files.
 pub async fn reissue(context: Context<'_>, order: &Order, args: &ReissueOrder) -> Result<Reissued, Failure> {
-    let attempts = Attempts::new(context);
-    attempts.run(|| attempt(attempts.context(), order, args)).await
+    let attempts = Attempts::new(context.host);
+    attempts.run(|| attempt(attempts.context(context.journals), order, args)).await
 }
 
 async fn attempt(context: Context<'_>, order: &Order, args: &ReissueOrder) -> Result<Reissued, Failure> {

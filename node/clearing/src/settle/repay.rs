@@ -10,20 +10,20 @@ use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::get_entry_request::By;
+use tercet_settlement::planning::books::{Books, refused};
+use tercet_settlement::planning::claims::note;
+use tercet_settlement::planning::deed::{Deed, Distribution, Repay, Replaced};
+use tercet_settlement::planning::doubts::of_payouts;
+use tercet_settlement::planning::exposure::{Exposure, Item, Standing};
+use tercet_settlement::planning::findings::Cause;
+use tercet_settlement::planning::order::{Done, Order};
+use tercet_settlement::planning::place::Attempts;
+use tercet_settlement::planning::plan::Which;
+use tercet_settlement::planning::record::{Record, payload};
+use tercet_settlement::planning::trust::{against_author, describe};
+use tercet_settlement::planning::waterfall::{Part, give_back};
 
-use super::books::{Books, refused};
-use super::claims::note;
-use super::deed::{Deed, Distribution, Repay, Replaced};
-use super::doubts::of_payouts;
-use super::exposure::{Exposure, Item, Standing};
-use super::findings::Cause;
-use super::order::{Done, Order};
-use super::place::Attempts;
-use super::plan::Which;
-use super::record::{Record, payload};
 use super::step::Task;
-use super::trust::{against_author, describe};
-use super::waterfall::{Part, give_back};
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::{Notice, once, records};
@@ -51,7 +51,7 @@ pub struct Repaid {
     /// Who gets what, each with the bank whose debt that lowers.
     pub parts: Vec<(String, Part)>,
     /// What moves at the central bank, by participant: below 0 it pays back.
-    pub transfers: super::plan::Nets,
+    pub transfers: tercet_settlement::planning::plan::Nets,
     /// What the defaulter owes of this session afterwards.
     pub still_owed: i128,
 }
@@ -97,8 +97,8 @@ fn out_of_turn<'a>(record: &'a Record, correction: &Repay) -> Option<&'a str> {
 
 /// Books a repayment, or finds the one that was booked, and writes its files.
 pub async fn repay(context: Context<'_>, order: &Order, args: &RepayOrder) -> Result<Repaid, Failure> {
-    let attempts = Attempts::new(context);
-    attempts.run(|| attempt(attempts.context(), order, args)).await
+    let attempts = Attempts::new(context.host);
+    attempts.run(|| attempt(attempts.context(context.journals), order, args)).await
 }
 
 async fn attempt(context: Context<'_>, order: &Order, args: &RepayOrder) -> Result<Repaid, Failure> {
@@ -317,9 +317,10 @@ async fn mark_reference(task: &mut Task<'_>, repay: &Repay) -> Result<Vec<v1::En
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{cover, repay};
-    use super::super::waterfall::Tier;
+    use super::super::tests::repay;
     use super::*;
+    use tercet_settlement::planning::examples::cover;
+    use tercet_settlement::planning::waterfall::Tier;
 
     #[test]
     fn a_bank_owes_all_its_covers_less_its_own_repayments() {

@@ -12,12 +12,13 @@ use tercet_iso20022::write::decimal;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
+use tercet_settlement::planning::books::{Books, participant_of, refused};
+use tercet_settlement::planning::instructions::{Instruction, prefix};
+use tercet_settlement::planning::order::AfterRestore;
+use tercet_settlement::planning::plan::{Leg, Nets, Which};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::books::{Books, participant_of, refused};
-use super::instructions::{Instruction, prefix};
-use super::plan::{Leg, Nets, Which};
 use crate::amounts::digits_of;
 use crate::failure::Failure;
 
@@ -72,6 +73,26 @@ fn as_instructed(transfers: &[Transfer]) -> BTreeSet<Instructed> {
 }
 
 impl Sent {
+    /// The files that were sent. A folder without any of the session is a mistake, not the word that there are none.
+    pub(super) fn before_restore(stated: &AfterRestore, books: &Books<'_>) -> Result<Self, Failure> {
+        let (sent, session) = (Self::read(books, &stated.sent)?, books.session.number);
+        let has_any = sent.currencies().next().is_some();
+        if !stated.sent.is_empty() && !has_any {
+            let why = format!(
+                "--sent: no instruction for session {session} is in {}; if there is none, say --none-sent",
+                sent.place
+            );
+            return Err(Failure::input(why));
+        }
+        if has_any && stated.last_sent.is_some_and(|last| last < session) {
+            return Err(Failure::input(format!(
+                "--last-sent: {} has instructions for session {session}",
+                sent.place
+            )));
+        }
+        Ok(sent)
+    }
+
     /// Reads all files of the folders.
     pub(super) fn read(books: &Books<'_>, folders: &[PathBuf]) -> Result<Self, Failure> {
         let mut sent = Self::default();
@@ -115,8 +136,7 @@ impl Sent {
 
     fn add(&mut self, books: &Books<'_>, message: &Message) {
         let mut copies = BTreeMap::<_, Read>::new();
-        for one in super::instructions::transfers_of(message).filter(|_| message.kind == MessageType::Pacs009)
-        {
+        for one in super::files::transfers_of(message).filter(|_| message.kind == MessageType::Pacs009) {
             let subject = books.subject(one.currency);
             let ids = || Which::all().map(|which| (subject.message_id(which), which)).collect();
             let known = self.known.entry(one.currency.to_owned()).or_insert_with(ids);

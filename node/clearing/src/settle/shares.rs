@@ -10,9 +10,9 @@ use tercet_iso20022::table::{
     self, Cause, Column, DecimalMark, Fault, Kind, Options, Table, TableError, Warning,
 };
 use tercet_proto::text::quote;
+use tercet_settlement::planning::books::{Books, participant_of};
+use tercet_settlement::planning::waterfall::Weights;
 
-use super::books::{Books, participant_of};
-use super::waterfall::Weights;
 use crate::failure::Failure;
 
 const COLUMNS: [Column; 2] = [

@@ -5,10 +5,10 @@
 use tercet_proto::limits::NO_FLOOR;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
+use tercet_settlement::planning::books::{Books, balance_of, participant_of, refused, stated_floor};
+use tercet_settlement::planning::claims::is_own;
+use tercet_settlement::planning::waterfall::{Source, two_largest};
 
-use super::books::{Books, balance_of, participant_of, refused, stated_floor};
-use super::claims::is_own;
-use super::waterfall::{Source, two_largest};
 use crate::amounts::minor_units;
 use crate::failure::Failure;
 

@@ -8,8 +8,8 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
+use tercet_settlement::planning::plan::Nets;
 
-use super::plan::Nets;
 use crate::failure::{Failure, FailureKind};
 
 /// A stage that a session has reached in one currency.

@@ -6,24 +6,24 @@ use std::path::PathBuf;
 
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
+use tercet_settlement::planning::books::{Books, refused};
+use tercet_settlement::planning::claims::entries;
+use tercet_settlement::planning::deed::Deed;
+use tercet_settlement::planning::doubts::{of_value_date, usual_date};
+use tercet_settlement::planning::findings::{Findings, name_step};
+use tercet_settlement::planning::instructions::{Out, instructions, newest, to_cancel};
+use tercet_settlement::planning::load::load;
+use tercet_settlement::planning::order::{Done, Order};
+use tercet_settlement::planning::place::{Conditions, confirm, place_step};
+use tercet_settlement::planning::plan::{Leg, Which};
+use tercet_settlement::planning::record::{Record, Step};
 
-use super::books::{Books, refused};
-use super::claims::entries;
-use super::deed::Deed;
-use super::doubts::{of_value_date, usual_date};
-use super::findings::{Findings, name_step};
-use super::instructions::{File, Out, instructions, newest, to_cancel};
-use super::load::load;
+use super::files::File;
 use super::notices::Notices;
-use super::order::{Done, Order};
-use super::place::{Conditions, confirm, place_step};
-use super::plan::{Leg, Which};
-use super::record::{Record, Step};
 use super::sent::Sent;
-use crate::Notice;
 use crate::amounts::digits_of;
 use crate::failure::{Failure, FailureKind};
-use crate::typed;
+use crate::{Notice, typed};
 
 /// A step of a session in a currency.
 pub(super) struct Task<'a> {
@@ -43,7 +43,8 @@ impl<'a> Task<'a> {
         books: &'a Books<'a>,
         currency: &'a str,
     ) -> Result<Self, Failure> {
-        let (record, sent) = (load(books, currency).await?, order.after_restore.files(books)?);
+        let (record, sent) =
+            (load(books, currency).await?, Sent::before_restore(&order.after_restore, books)?);
         Ok(Self {
             order,
             books,
@@ -214,7 +215,7 @@ impl<'a> Task<'a> {
             return Ok((instructions, Vec::new()));
         };
         // The step may have declared accounts.
-        let books = &Books::load(self.books.context(), self.order).await?;
+        let books = &Books::load(self.books.context()?, self.order).await?;
         let (writer, mut notices) = (Notices::new(books, self.currency, record, out)?, Vec::new());
         if let Some(cover) = record.covers().find(|(number, ..)| Which::Cover(*number) == which) {
             notices = writer.of_cover(cover)?;

@@ -7,22 +7,24 @@ use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Status;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::settlement::Stage;
+use tercet_settlement::planning::books::{Books, name_of, stage_in};
+use tercet_settlement::planning::claims::{entries, owner_of};
+use tercet_settlement::planning::deed::{Deed, Repay};
+use tercet_settlement::planning::doubts::{of_payouts, of_value_date, usual_date};
+use tercet_settlement::planning::examples::{cover, session};
+use tercet_settlement::planning::exposure::{Exposure, Settlement};
+use tercet_settlement::planning::findings::Findings;
+use tercet_settlement::planning::funding::{may_lack_funds, unfunded_payers};
+use tercet_settlement::planning::instructions::{Out, instructions, last_value_date, to_cancel};
+use tercet_settlement::planning::plan::{Nets, credit_of};
+use tercet_settlement::planning::record::{Record, Terms};
+use tercet_settlement::planning::waterfall::{Part, Shortfall, Source, draw, give_back};
 
-use super::books::{Books, name_of, stage_in};
-use super::claims::{entries, owner_of};
-use super::deed::{Cover, Deed, Repay};
-use super::doubts::{of_payouts, of_value_date, usual_date};
-use super::exposure::{Exposure, Settlement};
-use super::findings::Findings;
-use super::funding::{may_lack_funds, unfunded_payers};
-use super::instructions::{File, Out, instructions, last_value_date, to_cancel};
-use super::plan::{Nets, credit_of};
-use super::record::{Record, Terms};
+use super::files::File;
 use super::reissue::{Choice, ReissueOrder, choose};
 use super::sent::Sent;
 use super::shares::shares;
 use super::sources::{cover_two, sources};
-use super::waterfall::{Part, Shortfall, Source, draw, give_back};
 
 const POSITIONS: [(&str, i128); 4] = [("A", -1_000), ("B", 900), ("C", 400), ("D", -300)];
 
@@ -59,21 +61,6 @@ fn nets(nets: &[(&str, i128)]) -> Nets {
 
 fn from(books: &Books<'_>, names: &str) -> Option<Vec<Source>> {
     sources(books, "CNY", &names.split(',').map(Into::into).collect::<Vec<_>>()).ok()
-}
-
-pub(super) fn session(number: u32, stages: &[Stage]) -> v1::Session {
-    let reached = |(stage, code): (&Stage, &str)| v1::SessionSettlement {
-        currency: code.into(),
-        stage: (*stage).into(),
-        ..Default::default()
-    };
-    let settlements = stages.iter().zip(["CNY", "USD"]).map(reached).collect();
-    v1::Session { number, business_date: "2026-01-05".into(), settlements, ..Default::default() }
-}
-
-pub(super) fn cover(bank: &str, paid: i64, parts: Vec<Part>) -> Deed {
-    let shortfalls = vec![Shortfall { bank: bank.into(), owed: 1_000, paid, parts }];
-    Deed::Cover(Cover { value_date: "2026-01-06".into(), asked: String::new(), shortfalls })
 }
 
 pub(super) fn repay(bank: &str, parts: Vec<Part>) -> Deed {
