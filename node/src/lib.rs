@@ -15,7 +15,8 @@ pub mod ctl;
 pub use tercet_datadir::{data_dir, epoch, identity, keys, level, proof};
 pub use tercet_ledger::{access, approval, ledger, placement};
 pub use tercet_program::{clock, loopback, stderr};
-pub use tercet_replica::{admission, doors, raft, replica, requests, room, succession, topology_truth};
+pub use tercet_replica::{raft, replica, room, succession, topology_truth};
+pub use tercet_server::doors;
 pub use tercet_server::{
     audit, ballast, controller, descriptors, drill, metrics, node, rpc, server, status, telemetry,
 };

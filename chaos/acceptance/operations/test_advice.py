@@ -15,6 +15,7 @@ PRINTED_BY = {
     "node/settlement/src/failure.rs": ["append", "import", "settle prepare"],
     "node/settlement/src/geo.rs": ["settle prepare", "settle cover", "settle repay"],
     "node/settlement/src/overrides.rs": ["day cut", "day seal", "session close", "settle prepare"],
+    "node/settlement/src/planning": ["settle"],
     "node/cli/src/common/anyway.rs": ["day cut", "day seal", "session close", "settle prepare"],
     "node/cli/src/common/approvals.rs": ["takeover", "access apply"],
     "node/cli/src/common/doubted.rs": ["backup verify", "restore plan"],
@@ -40,6 +41,7 @@ PRINTED_BY = {
     "node/datadir": ["serve"],
     "node/replica": ["serve"],
     "node/server": ["serve"],
+    "node/service": ["serve"],
     "storage": ["serve"],
 }
 # Code that also puts other commands' lines together from pieces.

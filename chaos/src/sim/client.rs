@@ -1,4 +1,4 @@
-//! Connects clients to simulated nodes, and nodes to each other for clients' requests: `tercet_replica::requests` without gRPC.
+//! Connects clients to simulated nodes, and nodes to each other for clients' requests: `tercet_service::requests` without gRPC.
 //!
 //! Invariants: a request runs in the scope of the node that has it, so it dies with that node; an answer to a single append is given only
 //! after the witness has checked the disks. The receipts of streams are left to the checker.
@@ -19,19 +19,20 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_replica::raft::group::Group;
 use tercet_replica::replica::Replica;
-use tercet_replica::requests::answer::answer;
-use tercet_replica::requests::append::{append, append_bundle, create_journal};
-use tercet_replica::requests::asker::Asker;
-use tercet_replica::requests::many::Many;
-use tercet_replica::requests::permission::ensure_within_role;
-use tercet_replica::requests::question::{self, Asks, Question};
-use tercet_replica::requests::route::{Effect, REQUEST_TIMEOUT};
-use tercet_replica::requests::stream::StreamOrder;
-use tercet_replica::requests::turn::{geo_group, in_turn};
-use tercet_replica::requests::{
+use tercet_service::requests::answer::answer;
+use tercet_service::requests::append::{append, append_bundle, create_journal};
+use tercet_service::requests::asker::Asker;
+use tercet_service::requests::many::Many;
+use tercet_service::requests::permission::ensure_within_role;
+use tercet_service::requests::question::{self, Asks, Question};
+use tercet_service::requests::route::{Effect, REQUEST_TIMEOUT};
+use tercet_service::requests::service::Service;
+use tercet_service::requests::stream::StreamOrder;
+use tercet_service::requests::turn::{geo_group, in_turn};
+use tercet_service::requests::{
     Caller, Forward, ForwardBundle, Forwarded, StreamAnswer, Unanswered, balances, days, entries, read,
 };
-use tercet_replica::turns::{self, Place};
+use tercet_service::turns::{self, Place};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -82,8 +83,8 @@ impl SimLedger {
         let writes = matches!(wanted, Wanted::Append(_));
         let (node, _) = self.node();
         let (net, witness) = (self.net.clone(), self.witness.clone());
-        let asked = self.net.ask_replica(CLIENTS, node, "client's request", move |replica| {
-            serve(Desk::new(replica, &net, &witness, 0), wanted.clone())
+        let asked = self.net.ask_service(CLIENTS, node, "client's request", move |service| {
+            serve(Desk::new(service, &net, &witness, 0), wanted.clone())
         });
         let mut in_full = None;
         let outcome = match timeout(self.patience, asked).await {
@@ -106,8 +107,8 @@ impl SimLedger {
         let (node, _) = self.node();
         let (net, witness) = (self.net.clone(), self.witness.clone());
         let request = journal_request(name, class);
-        let asked = self.net.ask_replica(CLIENTS, node, "client's request", move |replica| {
-            made(Desk::new(replica, &net, &witness, 0), request.clone())
+        let asked = self.net.ask_service(CLIENTS, node, "client's request", move |service| {
+            made(Desk::new(service, &net, &witness, 0), request.clone())
         });
         let made = timeout(self.patience, asked).await;
         self.net.trace().event(format_args!("a client asks for the journal {name}: {made:?}"));
@@ -128,8 +129,8 @@ impl SimLedger {
             consistency: consistency.into(),
             ..Default::default()
         };
-        let asked = self.net.ask_replica(CLIENTS, node, "client's request", move |replica| {
-            balance_page(Desk::new(replica, &net, &witness, 0), request.clone())
+        let asked = self.net.ask_service(CLIENTS, node, "client's request", move |service| {
+            balance_page(Desk::new(service, &net, &witness, 0), request.clone())
         });
         let shown = timeout(self.patience, asked).await.ok()?.ok()?.ok()?;
         self.net.trace().event(format_args!("{name} shows {consistency:?} balances: {shown:?}"));
@@ -177,8 +178,8 @@ impl SimLedger {
         work: fn(Desk, M) -> Answer<T>,
     ) -> Result<T, Refusal> {
         let (net, witness, request) = (self.net.clone(), self.witness.clone(), request.clone());
-        let asked = self.net.ask_replica(CLIENTS, self.node().0, "client's request", move |replica| {
-            work(Desk::new(replica, &net, &witness, 0), request.clone())
+        let asked = self.net.ask_service(CLIENTS, self.node().0, "client's request", move |service| {
+            work(Desk::new(service, &net, &witness, 0), request.clone())
         });
         let answer = timeout(self.patience, asked).await.unwrap_or_else(|_| Err("no answer in time".into()));
         let answer = answer.unwrap_or_else(|why| Err(Refusal::new(Reason::NoLeader, "", why)));
@@ -206,8 +207,8 @@ impl Ledger for SimLedger {
         mut on_outcome: impl FnMut(Outcome) + Send,
     ) {
         let (net, witness, sent) = (self.net.clone(), self.witness.clone(), requests.to_vec());
-        let asked = self.net.ask_replica(CLIENTS, self.node().0, "client's request", move |replica| {
-            streamed(Desk::new(replica, &net, &witness, 0), sent.clone())
+        let asked = self.net.ask_service(CLIENTS, self.node().0, "client's request", move |service| {
+            streamed(Desk::new(service, &net, &witness, 0), sent.clone())
         });
         // Long enough to hear what the node does behind an unknown outcome.
         let answers = timeout(REQUEST_TIMEOUT + self.patience, asked).await;
@@ -265,6 +266,7 @@ fn unknown(message: impl Into<String>) -> Outcome {
 /// One request at one node.
 pub(super) struct Desk {
     pub(super) replica: Arc<Replica>,
+    service: Arc<Service>,
     caller: Caller,
     pub(super) way: Way,
 }
@@ -279,10 +281,9 @@ pub(super) struct Way {
 }
 
 impl Desk {
-    pub(super) fn new(replica: Arc<Replica>, net: &Net, witness: &Arc<Witness>, hops: u32) -> Self {
-        let (node, is_answered) = (replica.id(), AtomicBool::new(false));
-        let way = Way { node, net: net.clone(), witness: witness.clone(), is_answered };
-        Self { replica, caller: Caller { hops, author: None }, way }
+    pub(super) fn new(service: Arc<Service>, net: &Net, witness: &Arc<Witness>, hops: u32) -> Self {
+        let way = Way::new(service.id(), net, witness);
+        Self { replica: service.replica.clone(), service, caller: Caller { hops, author: None }, way }
     }
 
     /// Waits for the turn of a client's append, as the gRPC service does.
@@ -337,7 +338,7 @@ fn appended(desk: Desk, request: v1::AppendRequest) -> Answer<v1::AppendResponse
     async move {
         let (begun, groups) = (Instant::now(), desk.replica.groups.running());
         let (turn, geo) = (desk.turn_of(&request).await?, geo_group(&desk.replica, &request));
-        let appending = pin!(append(&desk.replica, &desk.way, desk.caller, request.clone()));
+        let appending = pin!(append(&desk.service, &desk.way, desk.caller, request.clone()));
         let response = in_turn(turn, geo.as_deref(), false, appending).await?;
         let holds = |group: &&Arc<Group>| group.state().ledger().journal(&request.journal).is_some();
         if let (Some(group), false) =
@@ -381,9 +382,9 @@ fn streamed(desk: Desk, requests: Vec<v1::AppendRequest>) -> BoxFuture<'static, 
                 if at % 2 == 1 {
                     sleep(Duration::from_millis(2)).await;
                 }
-                let ticket = order.submit(&desk.replica, Ok(request));
+                let ticket = order.submit(&desk.service, Ok(request));
                 drop(submitted);
-                order.answer(&desk.replica, &desk.way, ticket).await
+                order.answer(&desk.service, &desk.way, ticket).await
             });
         }
         join_all(answers).await
@@ -393,7 +394,7 @@ fn streamed(desk: Desk, requests: Vec<v1::AppendRequest>) -> BoxFuture<'static, 
 
 fn appended_many(desk: Desk, requests: Vec<v1::AppendRequest>) -> Answer<Vec<StreamAnswer>> {
     async move {
-        let mut many = Many::new(&desk.replica, &desk.caller, requests.len());
+        let mut many = Many::new(&desk.service, &desk.caller, requests.len());
         requests.into_iter().for_each(|request| many.push(Ok(request)));
         Ok(many.append(&desk.way, false).await)
     }
@@ -413,12 +414,12 @@ fn counted(desk: Desk, request: v1::ReadRequest) -> Answer<u64> {
 }
 
 fn bundled(desk: Desk, bundle: v1::PeerBundle) -> Answer<v1::PeerBundleAnswer> {
-    async move { Ok(append_bundle(&desk.replica, &desk.way, &desk.caller, bundle).await) }.boxed()
+    async move { Ok(append_bundle(&desk.service, &desk.way, &desk.caller, bundle).await) }.boxed()
 }
 
 /// The other methods of the gRPC service. They are functions, because a forwarded request calls them again.
 pub(super) fn made(desk: Desk, request: v1::CreateJournalRequest) -> Answer<v1::Journal> {
-    async move { create_journal(&desk.replica, &desk.way, desk.caller, request).await }.boxed()
+    async move { create_journal(&desk.service, &desk.way, desk.caller, request).await }.boxed()
 }
 
 fn journal(desk: Desk, request: v1::GetJournalRequest) -> Answer<v1::Journal> {
@@ -454,6 +455,10 @@ fn tailed(desk: Desk, request: v1::TailRequest) -> Answer<Vec<v1::StoredEntry>> 
 }
 
 impl Way {
+    pub(super) fn new(node: u64, net: &Net, witness: &Arc<Witness>) -> Self {
+        Self { node, net: net.clone(), witness: witness.clone(), is_answered: AtomicBool::new(false) }
+    }
+
     /// Forwards a request to another node.
     async fn ask<M: Clone + Send + 'static, T: Send + 'static>(
         &self,
@@ -463,8 +468,8 @@ impl Way {
         work: fn(Desk, M) -> Answer<T>,
     ) -> Forwarded<T, Refusal> {
         let (net, witness, request) = (self.net.clone(), self.witness.clone(), request.clone());
-        let sent = self.net.ask_replica(self.node, to, "forwarded request", move |replica| {
-            work(Desk::new(replica, &net, &witness, hops + 1), request.clone())
+        let sent = self.net.ask_service(self.node, to, "forwarded request", move |service| {
+            work(Desk::new(service, &net, &witness, hops + 1), request.clone())
         });
         match sent.await {
             Ok(Ok(answer)) => {

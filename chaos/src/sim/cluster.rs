@@ -10,8 +10,8 @@ use tercet_ledger::ledger::{Command, Ledger, PreparedCommand, Registered, Totals
 use tercet_proto::v1;
 use tercet_replica::raft::group::{Group, Members};
 use tercet_replica::raft::proposer::Proposed;
-use tercet_replica::requests::reader::Reader;
 use tercet_replica::topology_truth::places;
+use tercet_service::requests::reader::Reader;
 use tercet_storage::LogOptions;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, timeout};

@@ -28,7 +28,8 @@ use tercet_proto::v1;
 use tercet_replica::raft::group::Group;
 use tercet_replica::raft::runtime::{Scope, watch};
 use tercet_replica::replica::Replica;
-use tercet_replica::turns::Turns;
+use tercet_service::requests::service::Service;
+use tercet_service::turns::Turns;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -66,7 +67,7 @@ pub struct Door {
     /// Its tasks.
     pub scope: Arc<Scope>,
     /// The node.
-    pub replica: Arc<Replica>,
+    pub service: Arc<Service>,
 }
 
 /// A directed link.
@@ -205,7 +206,7 @@ impl Net {
     /// Registers a node that runs from now on.
     pub fn open(&self, node: u64, door: Door) {
         let mut state = self.state();
-        state.turns.insert(node, Turns::for_topology(&door.replica.topology));
+        state.turns.insert(node, Turns::for_topology(&door.service.topology));
         state.doors.insert(node, door);
     }
 
@@ -375,9 +376,25 @@ impl Net {
         F: Fn(Arc<Replica>) -> FF + Send + 'static,
         FF: Future<Output = T> + Send + 'static,
     {
+        self.ask_service(from, to, what, move |service| handle(service.replica.clone()))
+    }
+
+    /// The same for a request of a client.
+    pub fn ask_service<T, F, FF>(
+        &self,
+        from: u64,
+        to: u64,
+        what: &'static str,
+        handle: F,
+    ) -> impl Future<Output = Result<T, String>> + Send + 'static + use<T, F, FF>
+    where
+        T: Send + 'static,
+        F: Fn(Arc<Service>) -> FF + Send + 'static,
+        FF: Future<Output = T> + Send + 'static,
+    {
         self.ask_any(from, to, what, move |net| {
             let door = net.state().doors.get(&to).cloned()?;
-            Some((door.scope, handle(door.replica)))
+            Some((door.scope, handle(door.service)))
         })
     }
 

@@ -8,8 +8,14 @@ use tracing_subscriber::filter::Directive;
 
 const TOP: &str = "tercet_node";
 /// The crates whose modules `tercet_node` offers under their own names.
-const CRATES: [&str; 5] =
-    ["tercet_datadir", "tercet_ledger", "tercet_program", "tercet_replica", "tercet_server"];
+const CRATES: [&str; 6] = [
+    "tercet_datadir",
+    "tercet_ledger",
+    "tercet_program",
+    "tercet_replica",
+    "tercet_server",
+    "tercet_service",
+];
 
 /// The filter in an environment variable, or `default` if the variable is not set or not understood.
 #[must_use]

@@ -21,7 +21,7 @@
 //! | `search`, `build_search` | the index of references and accounts; keeps it up to date |
 //! | `pace` | lets the building of both yield to appends |
 //! | `hold_timeouts`, `burst` | voids the holds whose time-out has passed; tells whether very many have |
-//! | `guards` | whether a recovery is open; who assesses a settlement |
+//! | `guards` | whether a recovery is open |
 //! | `epochs` | the node's state in its epoch |
 //! | `original` | recognises the part of a restored log that another cluster has written |
 //!
@@ -34,10 +34,10 @@ mod build_days;
 mod build_search;
 mod burst;
 pub mod compare;
-pub(crate) mod convert;
+pub mod convert;
 pub mod copy;
-pub(crate) mod cursor;
-pub(crate) mod days;
+pub mod cursor;
+pub mod days;
 pub mod disk;
 pub mod epochs;
 pub mod exposure;
@@ -53,7 +53,7 @@ mod promptness;
 pub mod regime;
 pub mod repair;
 pub mod scrub;
-pub(crate) mod search;
+pub mod search;
 pub mod tables;
 
 use std::collections::BTreeMap;
@@ -77,11 +77,10 @@ use self::epochs::Epochs;
 use self::groups::{Groups, Held, Quarantine, Standing, held_by};
 use self::scrub::Scrubbed;
 use crate::access::Table;
-use crate::admission::Admission;
 use crate::clock::Clock;
 use crate::epoch;
 use crate::keys::lost_tables;
-use crate::ledger::{Ledger, Operation};
+use crate::ledger::{AccessText, Ledger, Operation};
 use crate::placement::{Budget, Electorate, Policy};
 use crate::proof::ProofSink;
 use crate::raft::group::{Group, GroupError, Shared};
@@ -146,8 +145,6 @@ pub struct Replica {
     pub epochs: Epochs,
     /// The node's Raft groups.
     pub groups: Groups,
-    /// Limits the requests in work.
-    pub admission: Admission,
     /// When the replica started.
     pub started: Instant,
     /// Set first when the node is about to stop. It still serves requests, but does not attract new callers, and gives away the
@@ -157,8 +154,10 @@ pub struct Replica {
     pub scrubbed: watch::Sender<Scrubbed>,
     /// Changes whenever rot is found while the node runs.
     damaged: crate::raft::runtime::watch::Sender<u64>,
-    pub(crate) days: Arc<Days>,
-    pub(crate) search: search::Indexes,
+    /// The frozen business dates that this node has computed.
+    pub days: Arc<Days>,
+    /// The indexes of references and accounts.
+    pub search: search::Indexes,
     /// By node: where the logs of fenced nodes end, as each has said last. This node is among them if it is fenced.
     pub(crate) fenced_ends: parking_lot::Mutex<BTreeMap<u64, tercet_proto::v1::OldEnd>>,
     copies: copy::Copies,
@@ -167,7 +166,6 @@ pub struct Replica {
     timeout_burst: parking_lot::Mutex<burst::Burst>,
     keep_local_days: OnceLock<u32>,
     access: OnceLock<watch::Receiver<Option<Arc<Table>>>>,
-    assessor: OnceLock<guards::Assessor>,
     /// See [`Replica::leader_changes`].
     leader_changes: AtomicU64,
     free_bytes: FreeBytes,
@@ -224,7 +222,6 @@ impl Replica {
         }
         let replica = Arc::new(Self {
             name: parts.name,
-            admission: Admission::new(topology.limits.inflight_requests, topology.limits.inflight_bytes),
             topology,
             params,
             epochs: Epochs::new(epochs),
@@ -242,7 +239,6 @@ impl Replica {
             timeout_burst: parking_lot::Mutex::default(),
             keep_local_days: OnceLock::new(),
             access: OnceLock::new(),
-            assessor: OnceLock::new(),
             leader_changes: AtomicU64::new(0),
             free_bytes,
             reports,
@@ -305,11 +301,26 @@ impl Replica {
         self.access.get_or_init(|| table);
     }
 
-    pub(crate) fn access_table(&self) -> Option<Arc<Table>> {
+    /// The access table in force. None: there is none.
+    pub fn access_table(&self) -> Option<Arc<Table>> {
         self.access.get()?.borrow().clone()
     }
 
+    /// The access table as group 0 has applied it here.
+    ///
+    /// # Errors
+    /// RECOVERING while this node cannot tell.
+    pub fn stored_access(&self) -> Result<AccessText, Refusal> {
+        let zero = self.group_zero()?;
+        let ledger = zero.state().ledger();
+        if self.is_original(&ledger) {
+            return Err(Refusal::new(Reason::Recovering, "", "this node is still copying the log"));
+        }
+        Ok(ledger.access().clone())
+    }
+
     /// The node's id.
+    #[inline]
     #[must_use]
     pub fn id(&self) -> u64 {
         self.params.node_id

@@ -3,6 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`rpc`] | gRPC services |
+//! | [`doors`] | admission of connections, and limits on what one caller can make a node hold in memory |
 //! | [`server`], [`node`], [`controller`] | start and wiring of a node; what its services share; cluster formation, node registry |
 //! | [`status`], [`metrics`], [`telemetry`] | status and Prometheus metrics |
 //! | `safety` | whether payments are accepted, whether this node counts as a voter, and whether a change would stop them |
@@ -21,6 +22,7 @@ pub mod ballast;
 pub mod controller;
 mod copy_on_write;
 pub mod descriptors;
+pub mod doors;
 pub mod drill;
 mod founding;
 pub mod metrics;
@@ -34,4 +36,5 @@ pub mod telemetry;
 use tercet_datadir::{data_dir, epoch, identity, keys, level, proof};
 use tercet_ledger::{access, approval, ledger, placement};
 use tercet_program::{clock, stderr};
-use tercet_replica::{admission, doors, raft, replica, requests, room, succession, topology_truth};
+use tercet_replica::{raft, replica, room, succession, topology_truth};
+use tercet_service::{admission, requests};

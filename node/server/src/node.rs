@@ -25,12 +25,13 @@ use crate::identity::old_directory::OldDirectory;
 use crate::metrics::Metrics;
 use crate::raft::network::peers::Peers;
 use crate::raft::runtime::{PANICKED, vital};
-use crate::replica::{Replica, Reports};
+use crate::replica::Reports;
+use crate::requests::service::Service;
 
-/// A replica with its ports and connections. Dereferences to the replica.
+/// A service with its ports and connections. Dereferences to the service, and so to its replica.
 pub struct Node {
     /// The node without its ports.
-    pub replica: Arc<Replica>,
+    pub service: Service,
     /// The node's identity.
     pub identity: Arc<Identity>,
     /// The connections to the other nodes.
@@ -109,10 +110,11 @@ impl Node {
 }
 
 impl Deref for Node {
-    type Target = Replica;
+    type Target = Service;
 
-    fn deref(&self) -> &Replica {
-        &self.replica
+    #[inline]
+    fn deref(&self) -> &Service {
+        &self.service
     }
 }
 

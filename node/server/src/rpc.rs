@@ -29,11 +29,9 @@ mod record;
 mod reflection;
 mod refusals;
 pub mod serve;
-mod settlement;
 mod stopping;
 
 pub(crate) use self::guard::{ensure_scraper, observes};
-pub(crate) use self::settlement::with_assessor;
 
 use std::cmp::Ordering;
 
@@ -98,7 +96,8 @@ fn judge_epoch(node: &Node, seen: Option<u64>, from_peer: bool) -> Result<(), Re
 
 /// The caller of a read request; see [`caller_of`].
 fn asker_of<T>(node: &Node, request: &Request<T>, from_peer: bool) -> Result<Asker, Status> {
-    Ok(Asker { caller: caller_of(node, request, from_peer)?, connection: Visitor::of(request).cloned() })
+    let connection = Visitor::of(request).map(|connection| connection.clone() as _);
+    Ok(Asker { caller: caller_of(node, request, from_peer)?, connection })
 }
 
 fn leader_metadata(metadata: &mut MetadataMap, node: &Node, group: &Group) {

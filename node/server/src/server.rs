@@ -16,6 +16,7 @@ mod real;
 mod shorten;
 mod stop;
 
+use crate::requests::service::Service;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -253,14 +254,7 @@ impl Server {
         let founding = Founding::new(trial && !joins);
         let kept_directories = OldDirectory::beside(&dir, &keys);
         let node = match build_node(topology, name, identity, opened, descriptors, clock, stop).await {
-            Ok(node) => crate::rpc::with_assessor(Node {
-                trial,
-                founding,
-                overwrites,
-                unencrypted,
-                kept_directories,
-                ..node
-            }),
+            Ok(node) => Arc::new(Node { trial, founding, overwrites, unencrypted, kept_directories, ..node }),
             Err(error) => return Err(given_up(&log, &dir, error)),
         };
         for (peer, distance) in distances {
@@ -390,7 +384,7 @@ async fn build_node(
         return Err(ServerError::Identity(identity.damaged(why)));
     }
     Ok(Node {
-        replica,
+        service: Service::new(replica, peers.clone(), Arc::new(tercet_base::clock::now_us)),
         identity,
         peers,
         disk,

@@ -6,6 +6,7 @@ mod cluster;
 mod compat;
 mod days;
 mod defaults;
+mod dependencies;
 mod fuzz;
 mod golden;
 mod identity;

@@ -16,8 +16,8 @@ const ROOMS: &[(&str, &[&str])] = &[
             "proto/*",
             "node/server/src/rpc*",
             "node/replica/src/raft/network*",
-            "node/replica/src/requests/forward.rs",
-            "node/replica/src/doors/visitor.rs",
+            "node/service/src/requests/forward.rs",
+            "node/server/src/doors/visitor.rs",
             "bench/src/compare*",
             // It makes calls that the client would split or combine, and chooses its own addresses.
             "bench/src/limits*",
@@ -36,8 +36,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("GroupParams {", &["node/replica/src/replica.rs", "node/replica/src/raft*"]),
     ("Group::start(", &["node/replica/src/replica*"]),
     ("LeadershipPolicy::new(", &["node/replica/src/replica/leadership.rs", "node/ledger/src/placement*"]),
-    (".last_leader()", &["node/replica/src/requests/route.rs", "node/replica/src/raft*"]),
-    (".linearizable_point(", &["node/replica/src/requests*", "node/replica/src/raft/group/tests/node.rs"]),
+    (".last_leader()", &["node/service/src/requests/route.rs", "node/replica/src/raft*"]),
+    (".linearizable_point(", &["node/service/src/requests*", "node/replica/src/raft/group/tests/node.rs"]),
 ];
 
 /// Ways to make or name a file that neither sync it nor mind whose tree it is in. The product uses `tercet_base::durable`.
@@ -78,6 +78,7 @@ const LAYERS: &[&str] = &[
     "epoch",
     "old_ends",
     "metrics",
+    "quota",
     "admission",
     "turns",
     "doors",
@@ -268,8 +269,14 @@ fn modules_of_the_node_know_only_those_below_them() {
     for (path, text) in all_sources() {
         let package = path.split('/').nth(1).unwrap_or("");
         let layer = |name: &str| place(&format!("{package}/{name}")).or_else(|| place(name));
-        let crates =
-            ["node/ledger/src/", "node/datadir/src/", "node/replica/src/", "node/server/src/", "node/src/"];
+        let crates = [
+            "node/ledger/src/",
+            "node/datadir/src/",
+            "node/replica/src/",
+            "node/service/src/",
+            "node/server/src/",
+            "node/src/",
+        ];
         let Some(inner) = crates.iter().find_map(|sources| path.strip_prefix(sources)) else { continue };
         let own = inner.split(['/', '.']).next().unwrap_or("");
         if ["lib", "main"].contains(&own) || inner.contains("tests") {

@@ -18,6 +18,7 @@ const ANSWERING: &[&str] = &[
     "node/ledger/src",
     "node/replica/src",
     "node/server/src",
+    "node/service/src",
     "proto/src/canonical",
     "proto/src/reason.rs",
     "proto/src/topology/revise.rs",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tercet_ledger::placement::Class;
 use tercet_proto::v1;
 use tercet_replica::raft::group::Group;
-use tercet_replica::requests::reader::Reader;
+use tercet_service::requests::reader::Reader;
 use tokio::time::Instant;
 
 use crate::sim::invariants::Witness;

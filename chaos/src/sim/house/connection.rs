@@ -16,8 +16,8 @@ use tercet_proto::client::{ClientError, Found, Statement};
 use tercet_proto::reason::{Outcome, Reason, Retry};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_replica::requests::find;
-use tercet_replica::requests::question::Asks;
+use tercet_service::requests::find;
+use tercet_service::requests::question::Asks;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 

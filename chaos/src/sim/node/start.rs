@@ -18,6 +18,7 @@ use tercet_replica::raft::runtime::Scope;
 use tercet_replica::replica::{Ledgers, Parts, Replica, Reports as _, archive, copy, settle_groups};
 use tercet_replica::succession::{fence, greet_own, logs};
 use tercet_replica::topology_truth::Truth;
+use tercet_service::requests::service::Service;
 use tercet_storage::disk::Disk as _;
 use tercet_storage::index::Index;
 use tercet_storage::{LostRecord, SegmentLog, StoreId};
@@ -26,9 +27,9 @@ use tokio::time::sleep;
 use super::failing::Told;
 use super::{Life, SimNode, State, mix};
 use crate::sim::carrier::SimCarrier;
+use crate::sim::client::Way;
 use crate::sim::disk::{Durable, PacedDisk, drive};
 use crate::sim::folder::{Directory, WatchedFolder};
-use crate::sim::local::install_assessor;
 use crate::sim::net::Door;
 use crate::sim::standing::Standings;
 use crate::sim::variation::Variation;
@@ -98,8 +99,9 @@ impl SimNode {
     /// Makes the node reachable, starts its maintenance tasks, and follows the state of its group.
     fn serve(&self, scope: &Arc<Scope>, replica: &Arc<Replica>) {
         replica.follow_access(self.common.net.access().subscribe());
-        install_assessor(replica, &self.common);
-        let door = Door { scope: scope.clone(), replica: replica.clone() };
+        let (way, net) = (Way::new(self.id, &self.common.net, &self.common.witness), self.common.net.clone());
+        let service = Service::new(replica.clone(), Arc::new(way), Arc::new(move || net.trace().now_us()));
+        let door = Door { scope: scope.clone(), service: Arc::new(service) };
         self.common.net.open(self.id, door);
         for group in self.common.groups() {
             let (common, scope, replica) = (self.common.clone(), scope.clone(), replica.clone());

@@ -11,7 +11,7 @@ use tercet_recovery::abandoned::Abandoned;
 use tercet_recovery::error::Error;
 use tercet_recovery::guide::histories::{Next, next};
 use tercet_recovery::salvage::{Event, Order, Output, Salvage, Scope};
-use tercet_replica::requests::abandoned::write_off;
+use tercet_service::requests::abandoned::write_off;
 use tokio::time::sleep;
 
 use super::clients::HOLD_TIMEOUT_SECONDS;

@@ -404,7 +404,7 @@ impl Group {
     }
 
     /// Waits until the commands that have been given to the proposer so far are applied, placed or not.
-    pub(crate) async fn until_queue_applied(&self) {
+    pub async fn until_queue_applied(&self) {
         self.proposer.until_queue_applied().await;
     }
 

@@ -183,6 +183,30 @@ where
     }
 }
 
+/// Runs a future that computes between its waits on a blocking thread, when one of the `turns` is free. It ends early if the caller stops
+/// waiting. None: it has panicked. In a simulation it runs in place.
+pub async fn drive_blocking_in_turn<T: Send + 'static>(
+    turns: &'static Semaphore,
+    work: BoxFuture<'static, T>,
+) -> Option<T> {
+    if current_scope().is_some() {
+        return Some(work.await);
+    }
+    let turn = turns.acquire().await;
+    let (mut answer, answered) = tokio::sync::oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        tokio::runtime::Handle::current().block_on(async {
+            tokio::select! {
+                biased;
+                () = answer.closed() => {}
+                done = work => drop(answer.send(done)),
+            }
+        });
+    });
+    answered.await.ok()
+}
+
 /// How a node that ends because of a panic says so. A restart may help, unlike after a failed disk.
 pub const PANICKED: &str = "one of its tasks has panicked";
 

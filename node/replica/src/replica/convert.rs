@@ -86,7 +86,7 @@ fn choices_for(
 }
 
 /// Returns once the recent entries of a journal have their claims. It goes on where an earlier call or leader has stopped.
-pub(crate) async fn adopt_entries(group: &Arc<Group>, name: &str) -> Result<(), Refusal> {
+pub async fn adopt_entries(group: &Arc<Group>, name: &str) -> Result<(), Refusal> {
     let mut first_recent = None;
     loop {
         let Some(adoption) =
@@ -175,7 +175,7 @@ fn free_key_and_date(group: &Group, name: &str) -> Result<(String, String), Refu
 
 impl Replica {
     /// An amendment that has this node as its author, like a time-out.
-    pub(crate) fn amendment(
+    pub fn amendment(
         &self,
         journal: &str,
         key: String,

@@ -22,7 +22,8 @@ const SPARSE: u64 = 64;
 const SPARSE_IF_LARGE: u64 = 4;
 const LARGE_BYTES: usize = 32 << 10;
 
-pub(crate) fn internal(why: impl std::fmt::Display) -> Refusal {
+/// INTERNAL, for this reason.
+pub fn internal(why: impl std::fmt::Display) -> Refusal {
     Refusal::new(Reason::Internal, "", why.to_string())
 }
 
@@ -32,7 +33,7 @@ fn proposal(group: &Group, journal: &str, seq: u64) -> Result<(Mark, Bytes), Ref
 }
 
 /// Where the entry `seq` lies.
-pub(crate) fn mark(group: &Group, journal: &str, seq: u64) -> Result<Mark, Refusal> {
+pub fn mark(group: &Group, journal: &str, seq: u64) -> Result<Mark, Refusal> {
     let mark = group.state().ledger().locate(journal, seq)?;
     mark.ok_or_else(|| {
         let why = format!("journal {} has no entry {seq}", quote(journal));
@@ -41,14 +42,14 @@ pub(crate) fn mark(group: &Group, journal: &str, seq: u64) -> Result<Mark, Refus
 }
 
 /// The proposal of a mark. It may wait for a store.
-pub(crate) fn proposal_at(group: &Group, mark: Mark) -> Result<(Mark, Bytes), Refusal> {
+pub fn proposal_at(group: &Group, mark: Mark) -> Result<(Mark, Bytes), Refusal> {
     let bytes = group.proposal_bytes(mark.log_index).map_err(|error| not_read(&error))?;
     let bytes = bytes.ok_or_else(|| internal(format!("the log lacks index {}", mark.log_index)))?;
     Ok((mark, bytes))
 }
 
 /// A proposal in the form that suits its reader.
-pub(crate) enum Opened {
+pub enum Opened {
     /// For random access. It stays in memory for the next reader.
     Indexed(Arc<IndexedEntries>),
     /// For one walk from its beginning.
@@ -61,7 +62,7 @@ const fn is_worth_indexing(wanted: u64, count: u64, bytes: usize) -> bool {
 }
 
 /// Opens a proposal of which so many entries are `wanted`. It may wait for a store.
-pub(crate) fn open(group: &Group, journal: &str, mark: Mark, wanted: u64) -> Result<Opened, Refusal> {
+pub fn open(group: &Group, journal: &str, mark: Mark, wanted: u64) -> Result<Opened, Refusal> {
     let count = u64::from(mark.count);
     if is_worth_indexing(wanted, count, usize::MAX)
         && let Some(known) = group.recent.get(&mark)
@@ -80,7 +81,7 @@ pub(crate) fn open(group: &Group, journal: &str, mark: Mark, wanted: u64) -> Res
 }
 
 /// The chain hash after the entry `seq`, which is not 0.
-pub(crate) fn chain_hash(group: &Group, journal: &str, seq: u64) -> Result<Hash, Refusal> {
+pub fn chain_hash(group: &Group, journal: &str, seq: u64) -> Result<Hash, Refusal> {
     let (mark, bytes) = proposal(group, journal, seq)?;
     let mut entries = entries_of(&mark, &bytes, journal).map_err(internal)?;
     let found =
@@ -89,17 +90,17 @@ pub(crate) fn chain_hash(group: &Group, journal: &str, seq: u64) -> Result<Hash,
 }
 
 /// The chain hash at the end of the proposal that holds the entry `seq`. It names the history up to there, and needs no read of the log.
-pub(crate) fn history_through(group: &Group, journal: &str, seq: u64) -> Result<Hash, Refusal> {
+pub fn history_through(group: &Group, journal: &str, seq: u64) -> Result<Hash, Refusal> {
     let log_index = mark(group, journal, seq)?.log_index;
     let head = group.state().ledger().head_at(journal, log_index)?;
     head.map(|head| head.chain_hash).ok_or_else(|| internal("the journal is gone"))
 }
 
 /// Ascending ranges of entries that do not overlap. None is empty.
-pub(crate) type Ranges = VecDeque<RangeInclusive<u64>>;
+pub type Ranges = VecDeque<RangeInclusive<u64>>;
 
 /// The ranges of single entries.
-pub(crate) fn ranges_of(seqs: impl IntoIterator<Item = u64>) -> Ranges {
+pub fn ranges_of(seqs: impl IntoIterator<Item = u64>) -> Ranges {
     seqs.into_iter().map(|seq| seq..=seq).collect()
 }
 
@@ -108,19 +109,20 @@ fn lacks(mark: &Mark, seq: u64) -> Refusal {
 }
 
 /// Reads runs of one journal's entries. Runs in the same proposal cost one read of the log.
-pub(crate) struct Cursor<'a> {
+pub struct Cursor<'a> {
     group: &'a Group,
     journal: &'a str,
     opened: Option<(Mark, Bytes)>,
 }
 
 impl<'a> Cursor<'a> {
-    pub(crate) const fn new(group: &'a Group, journal: &'a str) -> Self {
+    /// A cursor that has read nothing yet.
+    pub const fn new(group: &'a Group, journal: &'a str) -> Self {
         Self { group, journal, opened: None }
     }
 
     /// Passes the entries of a run to `take` until it returns false, which means that it wants no more. Returns the seq after the last one.
-    pub(crate) fn each(
+    pub fn each(
         &mut self,
         run: RangeInclusive<u64>,
         mut take: impl FnMut(&Unhashed<'_>) -> bool,
@@ -134,7 +136,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Like [`Cursor::each`]. The entries that were passed are removed from `ranges`, also if a later one cannot be read.
-    pub(crate) fn each_of(
+    pub fn each_of(
         &mut self,
         ranges: &mut Ranges,
         take: impl FnMut(&Unhashed<'_>) -> bool,
@@ -144,7 +146,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// [`Cursor::each_of`] with the caller's way to `locate` an entry. Each proposal is fetched and walked once at most.
-    pub(crate) fn each_located(
+    pub fn each_located(
         &mut self,
         ranges: &mut Ranges,
         locate: impl Fn(u64) -> Result<Mark, Refusal>,

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use self::files::Files;
-pub(crate) use self::files::{DayFile, Unread};
+pub use self::files::{DayFile, Unread};
 use crate::ledger::DaySummary;
 use crate::raft::group::Group;
 use crate::raft::runtime::watch;
@@ -30,24 +30,26 @@ pub(super) type Era = (Option<u64>, u64);
 
 /// A journal's dates at one moment.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Dates {
+pub struct Dates {
     pub(super) epoch: Era,
     /// Its first business date.
-    pub(crate) first: BusinessDate,
+    pub first: BusinessDate,
     /// The earliest one that is not frozen, and the newest.
-    pub(crate) first_open: BusinessDate,
-    pub(crate) newest: BusinessDate,
+    pub first_open: BusinessDate,
+    /// Its newest date.
+    pub newest: BusinessDate,
     last_sealed: Option<BusinessDate>,
     /// The newest entry that may be shown.
-    pub(crate) head: u64,
+    pub head: u64,
     /// The log index through which entries may be shown.
-    pub(crate) shown: u64,
-    pub(crate) has_sessions: bool,
+    pub shown: u64,
+    /// Whether the journal has sessions.
+    pub has_sessions: bool,
 }
 
 impl Dates {
     /// Reads the index, so call it on a blocking thread.
-    pub(crate) fn of(group: &Group, name: &str) -> Result<Self, Refusal> {
+    pub fn of(group: &Group, name: &str) -> Result<Self, Refusal> {
         let shown = group.visible_of(name);
         let ledger = group.state().ledger();
         let not_found = || {
@@ -133,7 +135,7 @@ impl Calendar {
 
 /// The day files of a node, and what they say.
 #[derive(Default)]
-pub(crate) struct Days {
+pub struct Days {
     pub(super) files: Files,
     calendars: Mutex<BTreeMap<String, Calendar>>,
     pub(super) has_work: Notify,
@@ -169,7 +171,7 @@ impl Days {
     }
 
     /// Asks for a journal's frozen dates through a date.
-    pub(crate) fn want(&self, group: u32, journal: &str, through: BusinessDate) {
+    pub fn want(&self, group: u32, journal: &str, through: BusinessDate) {
         self.calendar(journal, |calendar| calendar.wanted = calendar.wanted.max(Some((group, through))));
         self.has_work.notify_one();
     }
@@ -181,7 +183,7 @@ impl Days {
     }
 
     /// If [`Days::frozen`] would wait for nothing but files that are not built yet: the dates before those.
-    pub(crate) fn before_unbuilt(
+    pub fn before_unbuilt(
         &self,
         journal: &str,
         dates: &Dates,
@@ -198,7 +200,7 @@ impl Days {
     ///
     /// # Errors
     /// DAY_NOT_READY; REPLICAS_DIFFER; why entries cannot be read.
-    pub(crate) async fn frozen(
+    pub async fn frozen(
         &self,
         (group, journal): (u32, &str),
         dates: &Dates,
@@ -248,7 +250,7 @@ impl Days {
     ///
     /// # Errors
     /// DAY_NOT_READY: the file is damaged, and the next request has it built again. OVERLOADED.
-    pub(crate) fn read<T>(
+    pub fn read<T>(
         &self,
         journal: &str,
         day: &DaySummary,

@@ -1,9 +1,7 @@
-//! What the guards of clearing need from outside a journal's group: whether a recovery is open, and the risks of a settlement.
+//! What the guards of clearing need from outside a journal's group: whether a recovery is open.
 //!
 //! Invariant: a node that cannot tell never answers that all is well.
 
-use futures::future::BoxFuture;
-use tercet_ledger::doubts::Finding;
 use tercet_ledger::premises::{self, Confirmed};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -11,10 +9,6 @@ use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 
 use super::Replica;
-
-/// Finds the blocking risks of new PREPARED and FINAL entries of a journal. That takes the clearing library, which lies above this crate.
-pub(super) type Assessor =
-    Box<dyn Fn(String, Vec<v1::Entry>) -> BoxFuture<'static, Result<Vec<Finding>, Refusal>> + Send + Sync>;
 
 fn unknown() -> Refusal {
     Refusal::new(Reason::Recovering, "", "this node cannot tell yet whether a recovery is open")
@@ -69,22 +63,5 @@ impl Replica {
     #[must_use]
     pub fn is_recovery_open(&self) -> bool {
         !self.open_recovery().is_ok_and(|id| id.is_empty())
-    }
-
-    /// Says who assesses settlements. Until then, no production journal is prepared or settled through this node.
-    pub fn assess_with(&self, assessor: Assessor) {
-        self.assessor.get_or_init(|| assessor);
-    }
-
-    pub(crate) async fn assess_stages(
-        &self,
-        journal: &str,
-        entries: Vec<v1::Entry>,
-    ) -> Result<Vec<Finding>, Refusal> {
-        let assess = self
-            .assessor
-            .get()
-            .ok_or_else(|| Refusal::new(Reason::Recovering, "", "this node is starting"))?;
-        assess(journal.to_owned(), entries).await
     }
 }

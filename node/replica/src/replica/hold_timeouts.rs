@@ -138,12 +138,12 @@ impl Replica {
     }
 
     /// Call it when a journal has permitted own time-outs, so that the first of them is punctual, too.
-    pub(crate) fn wake_hold_timers(&self) {
+    pub fn wake_hold_timers(&self) {
         self.hold_timers.permitted.notify_waiters();
     }
 
     /// The keys of the holds that these requests to one journal post. Empty if no own time-out of that journal is due.
-    pub(crate) fn posts_to_check<'a>(
+    pub fn posts_to_check<'a>(
         &self,
         group: &Group,
         requests: impl Iterator<Item = &'a v1::AppendRequest>,
@@ -161,7 +161,7 @@ impl Replica {
 
     /// Voids those of the holds with these keys whose own time-out is due. One that cannot be voided now can still be posted: without a
     /// VOID, a refusal would not be final.
-    pub(crate) async fn void_if_due(&self, group: &Arc<Group>, journal: &str, keys: Vec<String>) {
+    pub async fn void_if_due(&self, group: &Arc<Group>, journal: &str, keys: Vec<String>) {
         if keys.is_empty() {
             return;
         }

@@ -33,9 +33,9 @@ use tercet_storage::folder::{DirFolder, Folder};
 use tokio::time::Instant;
 
 pub(super) use self::builder::{Builder, Progress};
-pub(crate) use self::dates::{FrozenDate, frozen_dates};
+pub use self::dates::{FrozenDate, frozen_dates};
 use self::index::History;
-pub(crate) use self::index::{Index, Lead};
+pub use self::index::{Index, Lead};
 pub(super) use self::rows::CHUNK_ENTRIES;
 use self::rows::Rows;
 use super::cursor::{self, Cursor};
@@ -56,11 +56,13 @@ const OPEN_FILES: usize = 2;
 
 /// A journal's entries on this node.
 #[derive(Clone, Copy)]
-pub(crate) struct Entries<'a> {
-    pub(crate) group: &'a Group,
-    pub(crate) journal: &'a str,
+pub struct Entries<'a> {
+    /// The journal's group.
+    pub group: &'a Group,
+    /// The journal's name.
+    pub journal: &'a str,
     /// The newest one that is placed.
-    pub(crate) head: u64,
+    pub head: u64,
 }
 
 impl History for Entries<'_> {
@@ -100,7 +102,7 @@ impl Default for Indexed {
 
 /// The search indexes of a node.
 #[derive(Default)]
-pub(crate) struct Indexes {
+pub struct Indexes {
     folder: OnceLock<Arc<dyn Folder>>,
     journals: Mutex<BTreeMap<String, Indexed>>,
 }
@@ -124,7 +126,7 @@ impl Indexes {
     }
 
     /// The index for a caller's search.
-    pub(crate) fn for_search(&self, journal: &str, dates: &Dates) -> Arc<Index> {
+    pub fn for_search(&self, journal: &str, dates: &Dates) -> Arc<Index> {
         let index = self.of(journal, dates);
         if let Some(indexed) = self.journals.lock().get_mut(journal) {
             (indexed.wanted_at, indexed.searched_here_at) = (Instant::now(), Some(Instant::now()));

@@ -34,11 +34,7 @@ const RECORD_BYTES_MAX: usize = 40;
 ///
 /// # Errors
 /// RECOVERING: the log cannot be read now.
-pub(crate) async fn committed_record(
-    node: &Replica,
-    group: u32,
-    index: u64,
-) -> Result<Option<Record>, Refusal> {
+pub async fn committed_record(node: &Replica, group: u32, index: u64) -> Result<Option<Record>, Refusal> {
     let applied = node.group(group).ok().and_then(|running| running.state().ledger().applied());
     if applied.is_none_or(|(_, applied)| applied < index) {
         return Ok(None);
@@ -107,7 +103,7 @@ fn is_well_formed(node: &Replica, end: &v1::OldEnd) -> bool {
 }
 
 /// Takes out of an end what the cluster's level does not record, and a tail that this version does not know.
-pub(crate) fn fit_to_level(node: &Replica, end: &mut v1::OldEnd) {
+pub fn fit_to_level(node: &Replica, end: &mut v1::OldEnd) {
     let is_recorded = node.ensure_level(premises::LEVEL, "").is_ok();
     end.set_tail(if is_recorded { end.tail() } else { Tail::Unread });
 }

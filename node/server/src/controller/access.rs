@@ -26,15 +26,6 @@ const FIRST_LOOK: Duration = Duration::from_millis(10);
 /// After this time without a leader a node acts by what its own log says.
 const LEADERLESS: Duration = Duration::from_secs(10);
 
-fn present(node: &Node) -> Result<AccessText, Refusal> {
-    let zero = node.group_zero()?;
-    let ledger = zero.state().ledger();
-    if node.is_original(&ledger) {
-        return Err(Refusal::new(Reason::Recovering, "", "this node is still copying the log"));
-    }
-    Ok(ledger.access().clone())
-}
-
 /// Payload bytes that are read from the log at once.
 const PORTION_BYTES: usize = 1 << 20;
 
@@ -144,7 +135,7 @@ pub(super) async fn follow(node: Arc<Node>) {
         let kept = if is_known { None } else { kept_after(&node, since).await };
         // Asked first, so that what is read next is not older.
         let becomes_known = !is_known && (kept.is_some() || has_caught_up(&node, since, &mut goal));
-        if let Some(text) = kept.or_else(|| present(&node).ok())
+        if let Some(text) = kept.or_else(|| node.stored_access().ok())
             && text.version != known
         {
             known = text.version;
@@ -165,7 +156,7 @@ pub(super) async fn follow(node: Arc<Node>) {
 /// # Errors
 /// RECOVERING while group 0 does not run here.
 pub fn show(node: &Node) -> Result<v1::AccessTable, Refusal> {
-    let AccessText { version, toml } = present(node)?;
+    let AccessText { version, toml } = node.stored_access()?;
     Ok(v1::AccessTable { version, toml, ..Default::default() })
 }
 
@@ -207,7 +198,7 @@ fn inventory(node: &Node) -> Result<Inventory, Refusal> {
 /// Returns a warning for each name of a new table that matches nothing, or refuses the first one that endangers a production journal.
 async fn check_names(node: &Node, toml: String, table: Table) -> Result<Vec<String>, Refusal> {
     let refused = |why: String| Refusal::new(Reason::AccessRefused, "toml", why);
-    let old = in_force(&present(node)?).unwrap_or_default();
+    let old = in_force(&node.stored_access()?).unwrap_or_default();
     let known = inventory(node);
     let unchecked = known
         .as_ref()

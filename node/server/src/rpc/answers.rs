@@ -19,6 +19,7 @@ use futures::future::{BoxFuture, Either, Join, Map, Ready, join, ready as done};
 use http_body::Frame;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_service::quota::{Full, Held, overloaded};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
@@ -26,7 +27,7 @@ use tower::{Layer, Service};
 
 use super::bodies::Visitor;
 use super::refuse;
-use crate::doors::{Connection, Full, Held, overloaded};
+use crate::doors::Connection;
 
 /// Bytes that an answer may have in flight before its frames are counted: enough for about ten receipts.
 const LOOSE_BYTES: usize = 4 << 10;

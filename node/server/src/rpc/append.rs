@@ -5,9 +5,10 @@ use std::sync::Arc;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_service::quota::Held;
 use tonic::{Code, Status};
 
-use crate::doors::{Connection, Held};
+use crate::doors::Connection;
 use crate::metrics::CountedAppend;
 use crate::node::Node;
 use crate::requests::size::receipts_bytes;
@@ -58,7 +59,7 @@ pub(super) async fn append_counted(
 ) -> Result<v1::AppendResponse, Status> {
     // The node that the client has asked counts it, and not the one that it forwards it to.
     let mut counted = (caller.hops == 0).then(|| CountedAppend::new(&node.metrics));
-    let answer = requests::append::append(&node.replica, &*node.peers, caller, request).await;
+    let answer = requests::append::append(&node.service, &*node.peers, caller, request).await;
     if let Some(counted) = &mut counted {
         match &answer {
             Ok(response) => counted.acknowledged(response.receipts.len()),
@@ -80,7 +81,7 @@ pub(super) async fn answer_counted(
     is_counted: bool,
 ) -> StreamAnswer {
     let mut counted = is_counted.then(|| CountedAppend::new(&node.metrics));
-    let answer = order.answer(&node.replica, &*node.peers, ticket).await;
+    let answer = order.answer(&node.service, &*node.peers, ticket).await;
     if let Some(counted) = &mut counted {
         match &answer {
             Ok(response) => counted.acknowledged(response.receipts.len()),

@@ -13,13 +13,14 @@ use tercet_proto::limits::MAX_MANY_REQUESTS;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::{census, v1};
+use tercet_service::quota::Held;
 use tonic::{Code, Status};
 
 use super::append::reserve_answer_bytes;
 use super::append_stream::message;
 use super::bulk::Place;
 use super::named::broken_stream;
-use crate::doors::{Connection, Held};
+use crate::doors::Connection;
 use crate::metrics::CountedAppend;
 use crate::node::Node;
 use crate::requests::many::Many;
@@ -80,7 +81,7 @@ pub(super) async fn append(
     node.group_zero()?;
     ensure_count(requests.len())?;
     let (connection, is_first_node) = (sender.connection.as_ref(), sender.caller.hops == 0);
-    let mut many = Many::new(&node.replica, &sender.caller, requests.len());
+    let mut many = Many::new(&node.service, &sender.caller, requests.len());
     let (mut places, mut counts) = (Vec::with_capacity(requests.len()), Vec::with_capacity(requests.len()));
     let mut journals: Vec<(String, usize)> = Vec::new();
     let mut geo = None;

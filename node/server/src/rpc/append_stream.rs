@@ -18,6 +18,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::append_stream_response::Result as Ended;
+use tercet_service::quota::Held;
 use tokio::sync::watch;
 use tonic::{Status, Streaming};
 
@@ -28,7 +29,7 @@ use super::named::broken_stream;
 use super::patient::CALLER_PATIENCE;
 use super::refuse;
 use super::stopping::Stopping;
-use crate::doors::{Connection, Held};
+use crate::doors::Connection;
 use crate::requests::StreamAnswer;
 use crate::requests::stream::StreamOrder;
 

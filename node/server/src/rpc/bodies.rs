@@ -33,8 +33,9 @@ use tower::{Layer, Service};
 use super::bulk::{self, Sieve, Sieved, Turns};
 use super::deadline::deadline_in;
 use super::refuse;
+use crate::doors::Connection;
 pub use crate::doors::Visitor;
-use crate::doors::{Connection, Full, Held, overloaded};
+use tercet_service::quota::{Full, Held, overloaded};
 
 /// Within this time, an incomplete message must grow by [`PROGRESS_BYTES`] or be completed.
 const PROGRESS_PATIENCE: Duration = Duration::from_secs(10);

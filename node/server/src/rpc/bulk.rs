@@ -14,14 +14,15 @@ use bytes::Bytes;
 use prost::Message;
 use tercet_proto::census;
 use tercet_proto::refusal::Refusal;
-use tercet_replica::turns::{self, Space};
-pub(super) use tercet_replica::turns::{Place, Turns};
+use tercet_service::turns::{self, Space};
+pub(super) use tercet_service::turns::{Place, Turns};
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
 pub(super) use self::sieve::Sieve;
 use crate::admission::LARGE_BYTES;
-use crate::doors::{Connection, Held};
+use crate::doors::Connection;
+use tercet_service::quota::Held;
 
 /// From this size on, a message with many requests is large. The clients combine single payments into messages of half of it at most.
 const LARGE_MANY_BYTES: usize = 512 << 10;

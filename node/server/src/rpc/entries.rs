@@ -9,12 +9,12 @@ use futures::Stream;
 use prost::Message;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_service::quota::Held;
 use tonic::Status;
 
 use super::answers::Room;
 use super::patient::{Patient, Source};
 use super::refuse;
-use crate::doors::Held;
 use crate::requests::entries::Feed;
 use crate::requests::steps::Steps;
 

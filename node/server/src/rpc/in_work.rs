@@ -21,12 +21,13 @@ use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use prost::Message;
 use tercet_proto::v1;
+use tercet_service::quota::Held;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::patient::CALLER_PATIENCE;
-use crate::doors::{Connection, Held};
+use crate::doors::Connection;
 
 /// After this long without a poll for the next answer, the stand-in takes over.
 const STAND_IN_AFTER: Duration = Duration::from_millis(500);

@@ -9,6 +9,7 @@ use tercet_proto::limits::{DEFAULT_JOURNAL_PAGE, MAX_JOURNAL_PAGE};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_service::quota::Held;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answers::Room;
@@ -19,7 +20,7 @@ use super::in_work::Answered;
 use super::{answer, append_many, append_stream, asker_of, attempts, caller_of, entries, guard, refuse};
 use crate::access::Act;
 use crate::controller::topology::until_formed;
-use crate::doors::{Connection, Held};
+use crate::doors::Connection;
 use crate::node::Node;
 use crate::raft::group::Group;
 use crate::requests::append::create_journal;
@@ -371,7 +372,15 @@ impl LedgerService {
         let request = request.into_inner();
         self.answer_of(
             &request.journal,
-            super::settlement::plan(&self.node, asker, &request).await.map_err(refuse),
+            crate::requests::settlement::plan(
+                self.node.replica.clone(),
+                self.node.peers.clone(),
+                Arc::new(tercet_base::clock::now_us),
+                asker,
+                request,
+            )
+            .await
+            .map_err(refuse),
         )
     }
 

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 pub(super) const ACCOUNTS_SHOWN: usize = 10;
 
 /// Adds each risk of preparing the session in a currency. `nets` are its own, by account.
-pub async fn risks(
+pub(super) async fn risks(
     books: &Books<'_>,
     sessions: &[v1::Session],
     currency: &str,

@@ -12,8 +12,8 @@ use tercet_proto::v1;
 use tercet_proto::views::NodeView;
 use tercet_recovery::control::Control;
 use tercet_replica::replica::Replica;
-use tercet_replica::requests::abandoned;
 use tercet_replica::succession::{takeover, unfenced};
+use tercet_service::requests::abandoned;
 use tokio::sync::Notify;
 
 use super::{Connection, PATIENCE};

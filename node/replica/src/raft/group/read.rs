@@ -169,7 +169,7 @@ impl Group {
 
     /// The highest index that this node has applied and knows to be in every site. Unlike [`Group::visible`] of class `geo`, it
     /// covers neither degraded entries nor those that were acknowledged alone.
-    pub(crate) fn safe_index(&self) -> u64 {
+    pub fn safe_index(&self) -> u64 {
         self.gate.placed().known.geo.min(*self.state.applied().borrow())
     }
 
@@ -199,7 +199,7 @@ impl Group {
 
     /// The newest log index that a former leader may have acknowledged as class `geo`, although this node does not know that every site
     /// holds it. A leader that degrades the regime knows that its own waiting entries got no such receipt, and later ones count as `city`.
-    pub(crate) fn doubtful_geo_index(&self) -> Option<u64> {
+    pub fn doubtful_geo_index(&self) -> Option<u64> {
         let (known, term) = (self.gate.placed().known.geo, self.term());
         let term_at = |index| self.params.log.point(self.params.group, index).map(|point| point.term);
         let ledger = self.state.ledger();
@@ -219,7 +219,7 @@ impl Group {
     }
 
     /// Waits for a condition that depends on what is applied and placed.
-    pub(crate) async fn wait_until(&self, is_reached: impl Fn() -> bool) {
+    pub async fn wait_until(&self, is_reached: impl Fn() -> bool) {
         let (mut applied, mut watermark) = (self.state.applied(), self.gate.watch());
         while !is_reached() {
             let ended = tokio::select! {

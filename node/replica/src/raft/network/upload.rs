@@ -97,7 +97,7 @@ pub async fn upload(
 }
 
 /// Like [`upload`], for a bundle of appends.
-pub(crate) async fn upload_bundle(
+pub async fn upload_bundle(
     peers: &Peers,
     to: u64,
     bundle: Request<v1::PeerBundle>,

@@ -22,7 +22,7 @@ use crate::ledger::{DayBlock, DayHeader, DayPage, Part, Term};
 
 /// Why a day file has not given an answer.
 #[derive(Debug)]
-pub(crate) enum Unread {
+pub enum Unread {
     /// It has to be built again.
     Damaged,
     /// The process is short of descriptors or memory.
@@ -188,8 +188,9 @@ impl Source {
 }
 
 /// A day file that is open.
-pub(crate) struct DayFile {
-    pub(crate) header: DayHeader,
+pub struct DayFile {
+    /// What the file says of its date.
+    pub header: DayHeader,
     source: Source,
     parts_at: u64,
 }
@@ -199,11 +200,13 @@ impl DayFile {
         self.source.read(self.parts_at.saturating_add(part.offset), part.length as usize)
     }
 
-    pub(crate) fn rows(&self, page: &DayPage) -> Result<Vec<DayRow>, Unread> {
+    /// The rows of one page.
+    pub fn rows(&self, page: &DayPage) -> Result<Vec<DayRow>, Unread> {
         page.decode(&self.part(&page.rows)?).ok_or(Unread::Damaged)
     }
 
-    pub(crate) fn rows_of(&self, account: &str) -> Result<Vec<DayRow>, Unread> {
+    /// The rows of one account.
+    pub fn rows_of(&self, account: &str) -> Result<Vec<DayRow>, Unread> {
         let mut found = Vec::new();
         for page in self.header.pages_of(account) {
             found.extend(self.rows(page)?.into_iter().filter(|row| row.account == account));
@@ -212,7 +215,7 @@ impl DayFile {
     }
 
     /// False: no entry of the block has one of these terms.
-    pub(crate) fn may_have(&self, block: &DayBlock, terms: &[Term]) -> Result<bool, Unread> {
+    pub fn may_have(&self, block: &DayBlock, terms: &[Term]) -> Result<bool, Unread> {
         block.may_have(&self.part(&block.filter)?, terms).ok_or(Unread::Damaged)
     }
 }

@@ -8,7 +8,7 @@ use tercet_proto::canonical::BusinessDate;
 
 /// A booked CUTOFF or SESSION entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Closing {
+pub struct Closing {
     pub(super) seq: u64,
     /// The date that it cuts off, or of which it ends a session.
     pub(super) date: BusinessDate,
@@ -16,17 +16,21 @@ pub(crate) struct Closing {
     pub(super) next: Option<BusinessDate>,
 }
 
+/// A business date that can get no more entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct FrozenDate {
-    pub(crate) date: BusinessDate,
-    pub(crate) next_date: BusinessDate,
-    pub(crate) cutoff_seq: u64,
+pub struct FrozenDate {
+    /// The business date.
+    pub date: BusinessDate,
+    /// The date that its cut-off has opened.
+    pub next_date: BusinessDate,
+    /// The seq of its cut-off.
+    pub cutoff_seq: u64,
     /// Its entries are among these.
-    pub(crate) seqs: RangeInclusive<u64>,
+    pub seqs: RangeInclusive<u64>,
 }
 
 /// The dates that `closings` freeze. These are all that the journal has from `first_seq` on, where a date begins.
-pub(crate) fn frozen_dates(mut first_seq: u64, closings: &[Closing], has_sessions: bool) -> Vec<FrozenDate> {
+pub fn frozen_dates(mut first_seq: u64, closings: &[Closing], has_sessions: bool) -> Vec<FrozenDate> {
     let mut dates = Vec::new();
     for (at, cutoff) in closings.iter().enumerate() {
         let Some(next_date) = cutoff.next else { continue };

@@ -25,7 +25,7 @@ const KEPT_ROWS_MAX: usize = 1 << 17;
 const READ_CHUNKS_MAX: u64 = 16;
 
 /// The entries that are indexed.
-pub(crate) trait History {
+pub trait History {
     /// The newest one that may be indexed.
     fn head(&self) -> u64;
     /// Adds the rows of some of them.
@@ -43,16 +43,16 @@ pub(crate) trait History {
 
 /// What the index knows of the first entries of a range.
 #[derive(Debug)]
-pub(crate) struct Lead {
+pub struct Lead {
     /// The last of them.
-    pub(crate) through: u64,
+    pub through: u64,
     /// Those that may have a term, ascending. None: they are a gap in the index, so any may.
-    pub(crate) candidates: Option<Vec<u64>>,
+    pub candidates: Option<Vec<u64>>,
 }
 
 /// Both maps are by the first seq of the span.
 #[derive(Default)]
-pub(crate) struct Index {
+pub struct Index {
     runs: Mutex<BTreeMap<u64, Arc<Run>>>,
     new_rows: Mutex<BTreeMap<u64, Rows>>,
 }
@@ -121,7 +121,7 @@ impl Index {
     }
 
     /// Asks the runs for sorted terms. `seqs` is not empty.
-    pub(crate) fn look_up_stored(&self, terms: &[Term], seqs: &RangeInclusive<u64>) -> Lead {
+    pub fn look_up_stored(&self, terms: &[Term], seqs: &RangeInclusive<u64>) -> Lead {
         // The second time for the run that a merge has put in the first one's place.
         for run in std::iter::from_fn(|| self.run_at(*seqs.start())).take(2) {
             match run.find(terms, seqs) {
@@ -135,7 +135,7 @@ impl Index {
     }
 
     /// Like [`Index::look_up_stored`], but reads the rows of new entries. A gap ends with its chunk, because the next may get a run meanwhile.
-    pub(crate) fn look_up(
+    pub fn look_up(
         &self,
         history: &impl History,
         terms: &[Term],
@@ -151,11 +151,7 @@ impl Index {
     }
 
     /// All closings from the entry `from` through the head. None: too little of that is indexed.
-    pub(crate) fn closings(
-        &self,
-        history: &impl History,
-        from: u64,
-    ) -> Result<Option<Vec<Closing>>, Refusal> {
+    pub fn closings(&self, history: &impl History, from: u64) -> Result<Option<Vec<Closing>>, Refusal> {
         let (runs, head) = (self.runs(), history.head());
         let overlap =
             |run: &Arc<Run>| (run.span.last().min(head) + 1).saturating_sub(run.span.first.max(from));

@@ -67,7 +67,7 @@ impl Span {
 
 /// The rows of consecutive entries of one chunk, by seq.
 #[derive(Debug)]
-pub(crate) struct Rows {
+pub struct Rows {
     pub(super) first_seq: u64,
     pub(super) next_seq: u64,
     pub(super) rows: Vec<u64>,

@@ -15,11 +15,12 @@ use flate2::bufread::MultiGzDecoder;
 use http_body::Frame;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_service::quota::{Full, Held, overloaded};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::HeaderMap;
 
-use crate::doors::{Connection, Full, Held, overloaded};
+use crate::doors::Connection;
 use crate::rpc::refuse;
 
 const ENCODING: &str = "grpc-encoding";

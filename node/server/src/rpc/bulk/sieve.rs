@@ -14,11 +14,12 @@ use bytes::{Buf, Bytes};
 use http_body::Frame;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_service::quota::Held;
 use tonic::Status;
 use tonic::body::Body;
 
 use super::{Arrived, Sieved, Space, Turns};
-use crate::doors::{Connection, Held};
+use crate::doors::Connection;
 use crate::rpc::refuse;
 
 /// A message begins with a flag that says whether it is compressed, and its length.

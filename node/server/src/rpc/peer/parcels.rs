@@ -12,12 +12,13 @@ use prost::Message;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::peer_forward_response::Result as Said;
 use tercet_proto::{census, v1};
-use tercet_replica::turns::{self, Turns};
+use tercet_service::quota::{Full, Held, overloaded};
+use tercet_service::turns::{self, Turns};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Status, Streaming};
 
 use super::{Answers, PeerService, internal};
-use crate::doors::{Connection, Full, Held, overloaded};
+use crate::doors::Connection;
 use crate::raft::network::pieces::{Cut, Gathering, Piece};
 use crate::requests::Caller;
 use crate::requests::append::append_bundle;

@@ -15,7 +15,7 @@ use super::append::bundle::append_front;
 use super::route::Effect;
 use super::size::receipts_bytes_max;
 use super::{Caller, ForwardBundle, StreamAnswer, after_unknown_attempt};
-use crate::replica::Replica;
+use crate::requests::service::Service;
 
 /// What every request has of the answer's size. Any refusal fits.
 const ANSWER_BYTES_MIN: usize = 2 << 10;
@@ -27,7 +27,7 @@ const BUNDLE_AFTER_CUT: usize = 64;
 
 /// The requests of one message.
 pub struct Many<'a> {
-    replica: &'a Replica,
+    service: &'a Service,
     caller: &'a Caller,
     queues: Vec<Queue>,
     /// None: the request is in a queue.
@@ -47,14 +47,14 @@ struct Queue {
 impl<'a> Many<'a> {
     /// Begins a message of `count` requests.
     #[must_use]
-    pub fn new(replica: &'a Replica, caller: &'a Caller, count: usize) -> Self {
+    pub fn new(service: &'a Service, caller: &'a Caller, count: usize) -> Self {
         Self {
-            replica,
+            service,
             caller,
             queues: Vec::new(),
             answers: Vec::with_capacity(count),
             answer_bytes: count.saturating_mul(ANSWER_BYTES_MIN),
-            zones_bytes: replica.topology.zones.iter().map(|zone| zone.name.len() + 2).sum(),
+            zones_bytes: service.topology.zones.iter().map(|zone| zone.name.len() + 2).sum(),
         }
     }
 
@@ -65,8 +65,8 @@ impl<'a> Many<'a> {
     }
 
     fn enqueue(&mut self, request: v1::AppendRequest) -> Result<(), Refusal> {
-        let mut admitted = Admitted::new(self.replica, self.caller, request)?;
-        admitted.take_geo_share_early(self.replica)?;
+        let mut admitted = Admitted::new(self.service, self.caller, request)?;
+        admitted.take_geo_share_early(self.service)?;
         let receipts = receipts_bytes_max(&admitted.request, self.zones_bytes);
         self.answer_bytes = with_receipts(self.answer_bytes, receipts).ok_or_else(|| {
             let why = "its receipts do not fit into the answer beside those of the others: send it alone";
@@ -97,11 +97,11 @@ impl<'a> Many<'a> {
 
     /// Carries out the requests. `is_retry`: an earlier attempt of the call may have done so.
     pub async fn append<W: ForwardBundle>(self, way: &W, is_retry: bool) -> Vec<StreamAnswer> {
-        let Self { replica, caller, queues, mut answers, .. } = self;
+        let Self { service, caller, queues, mut answers, .. } = self;
         let (mut places, mut appending) = (Vec::new(), Vec::new());
         for queue in queues {
             places.push(queue.places);
-            appending.push(Box::pin(append_in_order(replica, way, caller, queue.requests)));
+            appending.push(Box::pin(append_in_order(service, way, caller, queue.requests)));
         }
         let appended = join_all(appending).await;
         for (place, answer) in places.into_iter().flatten().zip(appended.into_iter().flatten()) {
@@ -121,7 +121,7 @@ fn with_receipts(answer_bytes: usize, receipts_bytes: usize) -> Option<usize> {
 
 /// Appends requests to one journal. Returns an answer for each.
 async fn append_in_order<W: ForwardBundle>(
-    replica: &Replica,
+    service: &Service,
     way: &W,
     caller: &Caller,
     mut requests: Vec<Admitted>,
@@ -130,7 +130,7 @@ async fn append_in_order<W: ForwardBundle>(
     let (mut answers, mut most) = (Vec::with_capacity(requests.len()), usize::MAX);
     let refusal = loop {
         let count = bundle_len(&requests).min(most);
-        let front = append_front(replica, way, caller, &mut requests[..count]).await;
+        let front = append_front(service, way, caller, &mut requests[..count]).await;
         requests.drain(..front.len());
         most = BUNDLE_AFTER_CUT.max(2 * front.len());
         let has_unknown = front.iter().any(is_unknown);

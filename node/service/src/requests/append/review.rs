@@ -14,15 +14,15 @@ use tokio::time::Instant;
 use crate::blocking::wait_for;
 use crate::ledger::UnknownName;
 use crate::raft::group::Group;
-use crate::replica::Replica;
 use crate::requests::permission::may_read;
 use crate::requests::route::Local;
+use crate::requests::service::Service;
 
 /// Maximum number of conditions that an answer warns of.
 const WARNINGS_MAX: usize = 3;
 
 pub(super) struct Review<'a> {
-    pub(super) replica: &'a Replica,
+    pub(super) service: &'a Service,
     pub(super) group: &'a Group,
     pub(super) author: &'a str,
     pub(super) request: &'a v1::AppendRequest,
@@ -102,8 +102,8 @@ impl Review<'_> {
             let journal = ledger.journal(&self.request.journal)?;
             let unknown = UnknownName::find(journal, condition)?;
             let mut refusal = unknown.refusal(at);
-            if may_read(self.replica, self.author, &self.request.journal)
-                && self.replica.admission.hints.take(Instant::now())
+            if may_read(self.service, self.author, &self.request.journal)
+                && self.service.admission.hints.take(Instant::now())
                 && let Some(likely) = unknown.likely(journal)
             {
                 refusal.message = format!("{}; is {} meant?", refusal.message, quote(&likely));
@@ -114,6 +114,6 @@ impl Review<'_> {
 
     fn open_recovery(&self) -> Option<String> {
         let ending = Ending::by_entry(self.request.entries.first()?)?;
-        Some(ending.recovery_finding(&self.replica.open_recovery().ok()?)?.message)
+        Some(ending.recovery_finding(&self.service.open_recovery().ok()?)?.message)
     }
 }

@@ -9,26 +9,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, ready};
+use tercet_datadir::epoch::{Keeper, State};
+use tercet_datadir::proof::{Proof, ProofSink};
+use tercet_program::clock::now_us;
 use tercet_proto::canonical::JournalSettings;
 use tercet_proto::reason::Reason;
 use tercet_proto::topology::{GeoRegime, Topology};
+use tercet_replica::topology_truth::Truth;
 use tercet_storage::disk::SimDisk;
 use tercet_storage::index::Index;
 use tercet_storage::{LogOptions, SegmentLog};
 use tokio::sync::{mpsc, watch};
 
 use super::asker::Asker;
+use super::service::Service;
 use super::*;
-use crate::clock::now_us;
-use crate::epoch::{Keeper, State};
 use crate::ledger::{Command, PreparedCommand, ProposalView};
 use crate::placement::Class;
-use crate::proof::{Proof, ProofSink};
 use crate::raft::group::Group;
 use crate::raft::network::carrier::{CarriedAnswers, Carrier};
 use crate::raft::network::transport::Transport;
 use crate::replica::{Parts, Replica, Reports};
-use crate::topology_truth::Truth;
 
 /// The remote node of the default topology. It answers only in tests that say so.
 const REMOTE: u64 = 5;
@@ -202,6 +203,22 @@ impl Forward for Forwards {
     }
 }
 
+impl ForwardBundle for Forwards {
+    async fn append_bundle(
+        &self,
+        _: u64,
+        _: &Caller,
+        _: v1::PeerBundle,
+        _: Effect,
+    ) -> Forwarded<v1::PeerBundleAnswer, Refusal> {
+        pending().await
+    }
+
+    fn message(refused: Refusal) -> v1::Refusal {
+        refused.into_message()
+    }
+}
+
 fn journal(name: &str, class: v1::DurabilityClass) -> v1::CreateJournalRequest {
     v1::CreateJournalRequest {
         name: name.into(),
@@ -216,7 +233,7 @@ fn journal(name: &str, class: v1::DurabilityClass) -> v1::CreateJournalRequest {
 
 /// Node 1 of the default topology.
 struct Bed {
-    replica: Arc<Replica>,
+    replica: Service,
     group: Arc<Group>,
     others: Arc<Others>,
     forwards: Forwards,
@@ -253,6 +270,7 @@ impl Bed {
         });
         let replica = replica.await.expect("the node starts");
         let group = replica.group_zero().expect("its group runs");
+        let replica = Service::new(replica, Arc::new(Forwards(watch::Sender::default())), Arc::new(now_us));
         Self { replica, group, others, forwards: Forwards(watch::Sender::default()), disk }
     }
 

@@ -17,8 +17,8 @@ use super::balances::{ROW_BYTES, messages};
 use super::page::{Pages, ROWS_LOOKED_AT};
 use super::read::{page_size, read_state};
 use super::{Forward, refuse};
-use crate::doors::Held;
 use crate::ledger::{Account, Journal, Ledger, PositionRow, Session, SessionRecord};
+use crate::quota::Held;
 use crate::replica::Replica;
 
 /// Memory for one account without its balances, or one session.

@@ -10,7 +10,7 @@
 
 mod abandoned;
 mod accept;
-mod held;
+mod quota;
 mod rates;
 mod secure;
 mod services;
@@ -21,9 +21,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
+use tercet_service::quota::{Full, Held};
 
-use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Limits;
 use tokio::sync::Semaphore;
 
@@ -31,7 +30,6 @@ use abandoned::{Pause, Used};
 
 pub use abandoned::Allowance;
 pub use accept::{Doorway, Guest};
-pub use held::{Full, Held};
 pub use rates::Rates;
 pub use visitor::Visitor;
 
@@ -200,12 +198,6 @@ impl Shares {
             abandoned: Used::default(),
         }
     }
-}
-
-/// The refusal for a caller that has reached a limit.
-#[must_use]
-pub fn overloaded(what: &str, full: Full) -> Refusal {
-    Refusal::new(Reason::Overloaded, "", format!("too many {what}: {full}; try again shortly"))
 }
 
 /// The counters of a door since the start.

@@ -1,7 +1,7 @@
 //! The caller of a read request. The caller's connection determines its share of threads and memory.
 //!
 //! Invariants: work that may read the disk or take long runs on a blocking thread, in turns: each origin has its share of the
-//! threads (`doors`), so that reads slow down neither Raft nor each other; a caller that waits in vain for a turn or for memory
+//! threads ([`Quota`]), so that reads slow down neither Raft nor each other; a caller that waits in vain for a turn or for memory
 //! gets OVERLOADED.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 
 use super::Caller;
-use crate::doors::{Connection, Held, overloaded};
+use crate::quota::{Held, Quota, overloaded};
 use crate::raft::runtime::run_blocking;
 
 /// The caller of a read request.
@@ -19,7 +19,7 @@ pub struct Asker {
     /// The fields that every request has.
     pub caller: Caller,
     /// None: the request did not come through a port.
-    pub connection: Option<Arc<Connection>>,
+    pub connection: Option<Arc<dyn Quota>>,
 }
 
 impl Asker {

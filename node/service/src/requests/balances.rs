@@ -7,18 +7,17 @@ use tercet_proto::limits;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
-use super::append::group_of_journal;
 use super::asker::Asker;
+use super::locate::group_of_journal;
 use super::page::{Pages, ROWS_LOOKED_AT};
 use super::read::{Asked, consistency, page_size, read_at};
 use super::route::REQUEST_TIMEOUT;
 use super::{Forward, refuse};
-use crate::doors::Held;
 use crate::ledger::{Available, BalancePage, BalanceRow, Journal, Ledger, Totals};
 use crate::placement::{Class, Watermarks};
+use crate::quota::Held;
 use crate::raft::group::Group;
-use crate::replica::Replica;
-use crate::replica::journal_not_found;
+use crate::replica::{Replica, journal_not_found};
 
 /// Memory for making one row: an account of 64 bytes, seven sums of 39 digits, and their containers.
 pub(super) const ROW_BYTES: usize = 768;

@@ -26,10 +26,10 @@ use crate::ledger::{HeldReturn, LedgerError, PreparedCommand};
 use crate::placement::Class;
 use crate::raft::group::{Group, Leadership};
 use crate::raft::runtime::run_blocking_in_turn;
-use crate::replica::Replica;
 use crate::requests::permission::ensure_may_void;
 use crate::requests::reader::LOOK_UPS;
 use crate::requests::route::{Effect, Local, REQUEST_TIMEOUT};
+use crate::requests::service::Service;
 use crate::requests::{Caller, ForwardBundle, StreamAnswer, Unanswered, after_unknown_attempt};
 
 /// How long the answer of a former leader is awaited. One that hands over answers first, but its successor may be heard sooner.
@@ -40,7 +40,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 /// Appends the first of `requests`, and as many of those behind it as can go with it. Returns their answers; the others are still to be
 /// appended.
 pub(in crate::requests) async fn append_front<W: ForwardBundle>(
-    replica: &Replica,
+    service: &Service,
     way: &W,
     caller: &Caller,
     requests: &mut [Admitted],
@@ -48,8 +48,8 @@ pub(in crate::requests) async fn append_front<W: ForwardBundle>(
     if let [first, _, ..] = requests
         && !first.is_attempted
     {
-        let answers = match group_of_journal(replica, way, caller.hops, &first.request.journal).await {
-            Ok(group) => append_together(replica, way, caller, &group, requests).await,
+        let answers = match group_of_journal(service, way, caller.hops, &first.request.journal).await {
+            Ok(group) => append_together(service, way, caller, &group, requests).await,
             Err(refused) => vec![Err(W::message(refused))],
         };
         if !answers.is_empty() {
@@ -57,7 +57,7 @@ pub(in crate::requests) async fn append_front<W: ForwardBundle>(
         }
     }
     let Some(first) = requests.first_mut() else { return Vec::new() };
-    match first.append(replica, way, caller).await.map_err(W::message) {
+    match first.append(service, way, caller).await.map_err(W::message) {
         Err(refused) if first.is_attempted => vec![Err(after_unknown_attempt(refused))],
         // The others have waited for a leader just as long.
         Err(refused) if refused.reason == Reason::NoLeader.as_str() => vec![Err(refused); requests.len()],
@@ -67,20 +67,20 @@ pub(in crate::requests) async fn append_front<W: ForwardBundle>(
 
 /// Makes one attempt with a bundle, and finds out what has become of it. May return no answer at all.
 async fn append_together<W: ForwardBundle>(
-    replica: &Replica,
+    service: &Service,
     way: &W,
     caller: &Caller,
     group: &Arc<Group>,
     requests: &mut [Admitted],
 ) -> Vec<StreamAnswer> {
-    let count = take_geo_shares(replica, group, requests);
+    let count = take_geo_shares(service, group, requests);
     let requests = &mut requests[..count];
     let Leadership { term, leader, .. } = *group.leadership().borrow();
     let leader = leader.filter(|leader| group.leader() == Some(*leader));
     let Some(leader) = leader.filter(|_| count > 1) else { return Vec::new() };
     let (deadline, epoch) = (Instant::now() + effect_of(requests).patience(), group.epoch());
-    let said = if leader == replica.id() {
-        propose(replica, group, term, requests).await
+    let said = if leader == service.id() {
+        propose(service, group, term, requests).await
     } else {
         let said = timeout_at(deadline, forward(way, caller, group, (leader, term), requests)).await;
         said.unwrap_or_else(|_| undecided(count, "the leader has not answered in time"))
@@ -103,8 +103,8 @@ async fn append_together<W: ForwardBundle>(
 }
 
 /// How many requests at the front have all the room in the admission that their class needs.
-fn take_geo_shares(replica: &Replica, group: &Group, requests: &mut [Admitted]) -> usize {
-    requests.iter_mut().map_while(|one| one.take_geo_share(replica, group).ok()).count()
+fn take_geo_shares(service: &Service, group: &Group, requests: &mut [Admitted]) -> usize {
+    requests.iter_mut().map_while(|one| one.take_geo_share(service, group).ok()).count()
 }
 
 fn effect_of(requests: &[Admitted]) -> Effect {
@@ -161,7 +161,7 @@ async fn forward<W: ForwardBundle>(
 
 /// Appends a bundle that another node has forwarded. It is never passed on: its term is this node's or over.
 pub async fn append_bundle<W: ForwardBundle>(
-    replica: &Replica,
+    service: &Service,
     way: &W,
     caller: &Caller,
     bundle: v1::PeerBundle,
@@ -169,26 +169,26 @@ pub async fn append_bundle<W: ForwardBundle>(
     let journal = bundle.requests.first().map(|first| first.journal.clone()).unwrap_or_default();
     let of_journal = bundle.requests.into_iter().take_while(|request| request.journal == journal);
     let mut requests: Vec<Admitted> =
-        of_journal.map_while(|request| Admitted::new(replica, caller, request).ok()).collect();
-    let Ok(group) = group_of_journal(replica, way, caller.hops, &journal).await else {
+        of_journal.map_while(|request| Admitted::new(service, caller, request).ok()).collect();
+    let Ok(group) = group_of_journal(service, way, caller.hops, &journal).await else {
         return v1::PeerBundleAnswer::default();
     };
-    let count = take_geo_shares(replica, &group, &mut requests);
-    propose(replica, &group, bundle.term, &requests[..count]).await
+    let count = take_geo_shares(service, &group, &mut requests);
+    propose(service, &group, bundle.term, &requests[..count]).await
 }
 
 /// Proposes the requests at the front together, if this node leads `term`.
 async fn propose(
-    replica: &Replica,
+    service: &Service,
     group: &Arc<Group>,
     term: u64,
     requests: &[Admitted],
 ) -> v1::PeerBundleAnswer {
     let deadline = Instant::now() + effect_of(requests).patience();
     let (mut commands, mut bytes, mut follows_plain) = (Vec::with_capacity(requests.len()), 0, false);
-    let posted = replica.posts_to_check(group, requests.iter().map(|one| &one.request));
+    let posted = service.posts_to_check(group, requests.iter().map(|one| &one.request));
     if !posted.is_empty() {
-        _ = timeout_at(deadline, Box::pin(replica.void_if_due(group, &requests[0].request.journal, posted)))
+        _ = timeout_at(deadline, Box::pin(service.void_if_due(group, &requests[0].request.journal, posted)))
             .await;
     }
     let mut targets = timeout_at(deadline, Targets::read(group, requests)).await.unwrap_or_default();
@@ -197,9 +197,9 @@ async fn propose(
         if !(is_plain && follows_plain) && timeout_at(deadline, may_join(group, one)).await != Ok(true) {
             break;
         }
-        let Some(mut command) = targets.command_of_next(replica, one) else { break };
+        let Some(mut command) = targets.command_of_next(service, one) else { break };
         if HeldReturn::candidates(&one.request).next().is_some() {
-            let completed = Box::pin(held_returns::complete(replica, group, &one.request, command));
+            let completed = Box::pin(held_returns::complete(service, group, &one.request, command));
             let Ok(Ok(completed)) = timeout_at(deadline, completed).await else { break };
             command = completed;
         }
@@ -267,7 +267,7 @@ impl Targets {
 
     /// What is proposed for the bundle's next request. None: it may have to be proposed twice, because the target of a link is not applied,
     /// or it is refused.
-    fn command_of_next(&mut self, replica: &Replica, one: &Admitted) -> Option<Arc<PreparedCommand>> {
+    fn command_of_next(&mut self, service: &Service, one: &Admitted) -> Option<Arc<PreparedCommand>> {
         let first = self.next;
         self.next += u32::try_from(one.request.entries.len()).ok()?;
         let links = link_count(one);
@@ -276,7 +276,7 @@ impl Targets {
         }
         let own = std::iter::from_fn(|| self.contents.pop_front_if(|(at, _)| *at < self.next));
         let own: Vec<_> = own.map(|(at, content)| (at - first, content)).collect();
-        let is_allowed = !one.is_restricted || ensure_may_void(replica, &one.request, &own).is_ok();
+        let is_allowed = !one.is_restricted || ensure_may_void(service, &one.request, &own).is_ok();
         (is_allowed && own.len() == links).then(|| one.prepared.with_witnesses(&own).ok().map(Arc::new))?
     }
 }

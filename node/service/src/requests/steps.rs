@@ -7,7 +7,7 @@ use prost::Message;
 use tercet_proto::refusal::Refusal;
 
 use super::asker::Asker;
-use crate::doors::Held;
+use crate::quota::Held;
 
 /// Memory for making one message.
 const STEP_BYTES: usize = 512 << 10;

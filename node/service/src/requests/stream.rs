@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use super::append::Admitted;
 use super::append::bundle::append_front;
 use super::{Caller, ForwardBundle, StreamAnswer, after_unknown_attempt};
-use crate::replica::Replica;
+use crate::requests::service::Service;
 
 /// Most journals of a stream with requests that are in flight or not settled.
 const QUEUES_MAX: usize = 256;
@@ -85,9 +85,9 @@ impl StreamOrder {
 
     /// Takes the stream's next request, or the refusal that it has met on its way here.
     #[must_use]
-    pub fn submit(&self, replica: &Replica, request: Result<v1::AppendRequest, Refusal>) -> Ticket {
-        let admitted = request.and_then(|request| Admitted::new(replica, &self.caller, request));
-        Ticket(admitted.and_then(|admitted| self.enqueue(replica, admitted)).unwrap_or_else(|refusal| {
+    pub fn submit(&self, service: &Service, request: Result<v1::AppendRequest, Refusal>) -> Ticket {
+        let admitted = request.and_then(|request| Admitted::new(service, &self.caller, request));
+        Ticket(admitted.and_then(|admitted| self.enqueue(service, admitted)).unwrap_or_else(|refusal| {
             let refusal = self.for_client(refusal);
             if refusal.reason.outcome() == Outcome::Unknown {
                 self.is_closed.store(true, Ordering::Relaxed);
@@ -96,13 +96,13 @@ impl StreamOrder {
         }))
     }
 
-    fn enqueue(&self, replica: &Replica, mut admitted: Admitted) -> Result<Place, Refusal> {
+    fn enqueue(&self, service: &Service, mut admitted: Admitted) -> Result<Place, Refusal> {
         let mut queues = self.queues();
         let number = queue_of(&mut queues, &admitted.request.journal).filter(|_| !self.is_closed());
         let Some(number) = number else { return Err(self.close()) };
         let queue = &mut queues[number];
         if queue.is_driven {
-            admitted.take_geo_share_early(replica)?;
+            admitted.take_geo_share_early(service)?;
             let (wake, turn) = oneshot::channel();
             queue.waiting.push_back((admitted, Some(wake)));
             return Ok(Place::Behind(number, turn));
@@ -125,11 +125,11 @@ impl StreamOrder {
     ///
     /// # Errors
     /// The reason for refusing the request.
-    pub async fn answer<W: ForwardBundle>(&self, replica: &Replica, way: &W, ticket: Ticket) -> StreamAnswer {
+    pub async fn answer<W: ForwardBundle>(&self, service: &Service, way: &W, ticket: Ticket) -> StreamAnswer {
         match ticket.0 {
             Place::Refused(refused) => Err(refused),
             Place::First(number, mut admitted) => {
-                let answer = admitted.append(replica, way, &self.caller).await.map_err(W::message);
+                let answer = admitted.append(service, way, &self.caller).await.map_err(W::message);
                 let queue = &mut self.queues()[number];
                 let answer = queue.unsettled.on_answer(&admitted.request, self.of_retry(answer));
                 self.wake_next(queue);
@@ -138,14 +138,14 @@ impl StreamOrder {
             Place::Behind(number, turn) => match turn.await {
                 Ok(Turn::Answered(answer)) => answer,
                 // Boxed, so that requests that find their queue empty do not carry its size.
-                Ok(Turn::Drive) => Box::pin(self.drive(replica, way, number)).await,
+                Ok(Turn::Drive) => Box::pin(self.drive(service, way, number)).await,
                 Err(_) => Err(given_up()),
             },
         }
     }
 
     /// Appends the front of a queue. Returns the answer of its first request.
-    async fn drive<W: ForwardBundle>(&self, replica: &Replica, way: &W, number: usize) -> StreamAnswer {
+    async fn drive<W: ForwardBundle>(&self, service: &Service, way: &W, number: usize) -> StreamAnswer {
         // The answers before have made room. What the stream reads into it should go with this bundle, and not wait for the next.
         tokio::task::yield_now().await;
         let (mut requests, wakes): (Vec<_>, Vec<_>) = {
@@ -153,7 +153,7 @@ impl StreamOrder {
             let count = queue.bundle_len();
             queue.waiting.drain(..count).unzip()
         };
-        let answers = append_front(replica, way, &self.caller, &mut requests).await;
+        let answers = append_front(service, way, &self.caller, &mut requests).await;
         let queue = &mut self.queues()[number];
         let was_cut = answers.len() < requests.len() || queue.bundle_max == Some(requests.len());
         queue.bundle_max = was_cut.then_some(2 * answers.len());

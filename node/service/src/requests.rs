@@ -5,8 +5,11 @@
 //! | file | purpose |
 //! |---|---|
 //! | `route` | finds the node that can answer: this one, or the leader |
+//! | `locate` | finds the group that keeps a journal |
 //! | `forward` | passes a request on over gRPC |
 //! | `append` | appends entries, creates journals |
+//! | `service` | the state that appends share |
+//! | `settlement` | plans a settlement, and assesses one before it is proposed |
 //! | `stream` | keeps the order of a stream's appends |
 //! | `turn` | how long an append keeps its turn |
 //! | `many` | the independent appends of one message |
@@ -32,6 +35,7 @@ pub mod days;
 pub mod entries;
 pub mod find;
 pub mod forward;
+pub mod locate;
 pub mod many;
 mod page;
 pub mod permission;
@@ -41,6 +45,8 @@ pub mod read;
 pub mod reader;
 pub mod route;
 mod scan;
+pub mod service;
+pub mod settlement;
 pub mod size;
 pub mod statement;
 pub mod steps;

@@ -16,15 +16,15 @@ use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tokio::sync::watch;
 
-use super::append::group_of_journal;
 use super::asker::Asker;
+use super::locate::group_of_journal;
 use super::read::{consistency, get_journal, internal, local_point};
 use super::reader::{Opened, Reader, head_at};
 use super::route::REQUEST_TIMEOUT;
 use super::scan::Source;
 use super::size::{ENTRIES_BYTES_MAX, Filling};
 use super::{Forward, refuse};
-use crate::doors::{Connection, Held, overloaded};
+use crate::quota::{Held, Quota, overloaded};
 use crate::raft::group::Group;
 use crate::replica::Replica;
 
@@ -208,7 +208,7 @@ impl Feed {
 }
 
 /// Keeps a proposal that was read if there is spare memory.
-fn keep(opened: Opened, connection: Option<&Connection>) -> Option<(Opened, Option<Held>)> {
+fn keep(opened: Opened, connection: Option<&dyn Quota>) -> Option<(Opened, Option<Held>)> {
     let Some(connection) = connection else { return Some((opened, None)) };
     let room = connection.spare_answer_bytes(u32::try_from(opened.len_bytes()).ok()?)?;
     Some((opened, Some(room)))

@@ -15,6 +15,8 @@ mod review;
 mod seal;
 mod system;
 
+use super::locate::group_of_journal;
+use crate::replica::Replica;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,9 +24,7 @@ use std::sync::Arc;
 use tercet_ledger::conversion;
 use tercet_ledger::records::AS_WRITER;
 use tercet_proto::canonical::hidden_accounts;
-use tercet_proto::limits::{
-    MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
-};
+use tercet_proto::limits::{MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
@@ -49,8 +49,8 @@ use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::network::upload::WHOLE_BYTES_MAX;
 use crate::raft::proposer::Proposed;
 use crate::raft::runtime::run_blocking_in_turn;
-use crate::replica::journal_not_found;
-use crate::replica::{Replica, convert};
+use crate::replica::convert;
+use crate::requests::service::Service;
 
 /// An entry with the most postings and references, without its payload.
 const LARGEST_TARGET_BYTES: usize = 11 << 10;
@@ -62,16 +62,16 @@ const WITNESS_TRIES: usize = 4;
 /// # Errors
 /// The reason for refusing the request.
 pub async fn append<W: Forward>(
-    replica: &Replica,
+    service: &Service,
     way: &W,
     caller: Caller,
     request: v1::AppendRequest,
 ) -> Result<v1::AppendResponse, W::Refused> {
     // Only nodes write into the system's journals, and whatever has been forwarded comes from a node.
     if caller.hops > 0 && request.journal.starts_with(RESERVED_JOURNAL_PREFIX) {
-        return Box::pin(append_to_system(replica, way, &caller, &request)).await;
+        return Box::pin(append_to_system(service, way, &caller, &request)).await;
     }
-    Admitted::new(replica, &caller, request).map_err(refuse)?.append(replica, way, &caller).await
+    Admitted::new(service, &caller, request).map_err(refuse)?.append(service, way, &caller).await
 }
 
 /// A client's request that is valid, and counts as in flight.
@@ -91,35 +91,35 @@ pub(super) struct Admitted {
 
 impl Admitted {
     pub(super) fn new(
-        replica: &Replica,
+        service: &Service,
         caller: &Caller,
         request: v1::AppendRequest,
     ) -> Result<Self, Refusal> {
         if caller.hops > 0 {
-            permission::ensure_within_role(replica, caller.author(), &request)?;
+            permission::ensure_within_role(service, caller.author(), &request)?;
         }
         let prepared =
             PreparedCommand::append_covering(&request, caller.author(), &clearing::covers(&request))
-                .or_else(|refusal| prepare_for_known_accounts(replica, &request, caller.author(), refusal));
+                .or_else(|refusal| prepare_for_known_accounts(service, &request, caller.author(), refusal));
         let mut prepared = prepared?;
         if let Some(field) = field_of_level_six(&request) {
-            replica.ensure_level(conversion::LEVEL, field)?;
+            service.ensure_level(conversion::LEVEL, field)?;
         }
         let has = |kind| request.entries.iter().any(|entry| entry.kind() == kind);
         let is_restricted = (has(Kind::Void) || has(Kind::Account))
-            && permission::is_restricted(replica, caller.author(), &request.journal);
+            && permission::is_restricted(service, caller.author(), &request.journal);
         let is_mark = |entry: &v1::Entry| entry.kind() == Kind::Note && entry.key.starts_with(AS_WRITER);
         if has(Kind::Account) && (is_restricted || request.entries.iter().any(is_mark)) {
-            replica.ensure_level(conversion::LEVEL, "account")?;
+            service.ensure_level(conversion::LEVEL, "account")?;
             prepared = prepared.by_writer()?;
         }
-        let is_checked = takes_checked_path(&request) || dates::has_early_entry(replica, &request);
+        let is_checked = takes_checked_path(&request) || dates::has_early_entry(service, &request);
         let prepared = Arc::new(prepared);
-        let zones = replica.topology.zones.iter().map(|zone| zone.name.as_str());
+        let zones = service.topology.zones.iter().map(|zone| zone.name.as_str());
         ensure_receipts_fit(&request, zones)?;
         doubts::ensure_waivers_have_reasons(&request)?;
         let bytes = bytes_in_work(&request, &prepared);
-        let _permit = replica.admission.admit(bytes)?;
+        let _permit = service.admission.admit(bytes)?;
         Ok(Self {
             request,
             is_attempted: false,
@@ -137,56 +137,56 @@ impl Admitted {
     }
 
     /// Counts a request of class `geo` against that class's share of the admission, once.
-    fn take_geo_share(&mut self, replica: &Replica, group: &Group) -> Result<(), Refusal> {
+    fn take_geo_share(&mut self, service: &Service, group: &Group) -> Result<(), Refusal> {
         if self.geo_share.is_none() && group.class_of(&self.prepared) == Class::Geo {
-            self.geo_share = Some(replica.admission.admit_geo(self.bytes)?);
+            self.geo_share = Some(service.admission.admit_geo(self.bytes)?);
         }
         Ok(())
     }
 
     /// The same before a request waits for its turn, if this node knows the journal's group.
-    pub(super) fn take_geo_share_early(&mut self, replica: &Replica) -> Result<(), Refusal> {
-        let Some(group) = replica.group_or_zero(&self.request.journal) else { return Ok(()) };
-        self.take_geo_share(replica, &group)
+    pub(super) fn take_geo_share_early(&mut self, service: &Service) -> Result<(), Refusal> {
+        let Some(group) = service.group_or_zero(&self.request.journal) else { return Ok(()) };
+        self.take_geo_share(service, &group)
     }
 
     /// Appends it here or through the leader.
     pub(super) async fn append<W: Forward>(
         &mut self,
-        replica: &Replica,
+        service: &Service,
         way: &W,
         caller: &Caller,
     ) -> Result<v1::AppendResponse, W::Refused> {
-        let group = group_of_journal(replica, way, caller.hops, &self.request.journal).await?;
-        self.take_geo_share(replica, &group).map_err(refuse)?;
+        let group = group_of_journal(service, way, caller.hops, &self.request.journal).await?;
+        self.take_geo_share(service, &group).map_err(refuse)?;
         let (request, prepared) = (&self.request, &self.prepared);
-        let local = || append_here(replica, &group, self, prepared.clone());
+        let local = || append_here(service, &group, self, prepared.clone());
         let effect = Effect::Writes(prepared.len_bytes());
         let forward = |to| way.append(to, caller, request, effect);
         if !self.is_checked {
-            return route(replica, &group, caller.hops, effect, local, forward).await;
+            return route(service, &group, caller.hops, effect, local, forward).await;
         }
-        let checked = || append_checked(replica, &group, caller.author(), self);
+        let checked = || append_checked(service, &group, caller.author(), self);
         // Boxed, so that the futures of other requests do not carry its size.
-        Box::pin(route(replica, &group, caller.hops, effect, checked, forward)).await
+        Box::pin(route(service, &group, caller.hops, effect, checked, forward)).await
     }
 }
 
 /// Appends a request that the leader checks beforehand, and whose answer it reviews.
 async fn append_checked(
-    replica: &Replica,
+    service: &Service,
     group: &Arc<Group>,
     author: &str,
     admitted: &Admitted,
 ) -> Local<v1::AppendResponse> {
     let request = &admitted.request;
-    let review = review::Review { replica, group, author, request };
+    let review = review::Review { service, group, author, request };
     let checked = async {
         review.check_mixed_steps().map_err(NoReadPoint::Refused)?;
-        dates::check(replica, group, request).map_err(NoReadPoint::Refused)?;
+        dates::check(service, group, request).map_err(NoReadPoint::Refused)?;
         clearing::check_class_raise(group, request).map_err(NoReadPoint::Refused)?;
-        seal::check(replica, group, request).await?;
-        doubts::check(replica, group, request).await?;
+        seal::check(service, group, request).await?;
+        doubts::check(service, group, request).await?;
         if request.entries.iter().any(|it| matches!(&it.body, Some(Body::Amendment(it)) if it.all_rules)) {
             convert::adopt_entries(group, &request.journal).await.map_err(NoReadPoint::Refused)?;
         }
@@ -194,9 +194,9 @@ async fn append_checked(
     };
     match checked.await {
         Ok(prepared) => {
-            let answer = append_here(replica, group, admitted, prepared).await;
+            let answer = append_here(service, group, admitted, prepared).await;
             if clearing::permits_own_timeouts(request) {
-                replica.wake_hold_timers();
+                service.wake_hold_timers();
             }
             review.complete(answer)
         }
@@ -209,7 +209,7 @@ async fn append_checked(
 /// account is opened. `refusal` is what the rules for new accounts say.
 #[cold]
 fn prepare_for_known_accounts(
-    replica: &Replica,
+    service: &Service,
     request: &v1::AppendRequest,
     author: &str,
     refusal: Refusal,
@@ -224,7 +224,7 @@ fn prepare_for_known_accounts(
     };
     if refusal.reason == Reason::AccountInvalid
         && !hidden.is_empty()
-        && replica.groups.running().iter().any(has_all)
+        && service.groups.running().iter().any(has_all)
     {
         return PreparedCommand::append_to_known_accounts(request, author);
     }
@@ -241,13 +241,13 @@ fn bytes_in_work(request: &v1::AppendRequest, prepared: &PreparedCommand) -> usi
 }
 
 async fn append_here(
-    replica: &Replica,
+    service: &Service,
     group: &Arc<Group>,
     Admitted { request, is_restricted, .. }: &Admitted,
     prepared: Arc<PreparedCommand>,
 ) -> Local<v1::AppendResponse> {
     let refusal = match ensure_allowed(group, &prepared).await {
-        Ok(()) => match propose_here(replica, group, request, prepared, *is_restricted).await {
+        Ok(()) => match propose_here(service, group, request, prepared, *is_restricted).await {
             Local::Refused(refusal) => refusal,
             answered => return answered,
         },
@@ -487,53 +487,4 @@ fn not_done<T>(proposed: Proposed) -> Local<T> {
         Proposed::Refused(refusal) => Local::Refused(refusal),
         Proposed::Unknown(why) => Local::Demoted(why),
     }
-}
-
-/// The group that keeps a journal. With several groups, group 0 holds the mapping. A node that does not know a journal asks the
-/// leader of group 0 before it answers that there is none.
-///
-/// # Errors
-/// JOURNAL_NOT_FOUND, or the refusal of group 0's leader.
-pub async fn group_of_journal<W: Forward>(
-    replica: &Replica,
-    way: &W,
-    hops: u32,
-    journal: &str,
-) -> Result<Arc<Group>, W::Refused> {
-    let zero = replica.group_zero().map_err(refuse)?;
-    if replica.groups.count() == 1 {
-        return Ok(zero);
-    }
-    if journal.len() > MAX_JOURNAL_NAME_BYTES {
-        return Err(refuse(journal_not_found(journal)));
-    }
-    if let Some(group) = zero.mapped_group(journal) {
-        return replica.group(group).map_err(refuse);
-    }
-    // Boxed, so that appends do not carry its size: they hardly ever need this question.
-    let group = Box::pin(ask_for_group(replica, way, &zero, hops, journal)).await?;
-    replica.group(group).map_err(refuse)
-}
-
-async fn ask_for_group<W: Forward>(
-    replica: &Replica,
-    way: &W,
-    zero: &Group,
-    hops: u32,
-    journal: &str,
-) -> Result<u32, W::Refused> {
-    let request = v1::GetJournalRequest { name: journal.to_owned(), ..Default::default() };
-    let local = || async {
-        match zero.linearizable_point(None, REQUEST_TIMEOUT).await {
-            Ok(_) => {
-                let known = zero.state().ledger().mapped_group(journal);
-                known.map_or_else(|| Local::Refused(journal_not_found(journal)), Local::Done)
-            }
-            Err(NoReadPoint::NotLeader(_)) => Local::NotLeader,
-            Err(NoReadPoint::Refused(refusal)) => Local::Refused(refusal),
-        }
-    };
-    let asked = &request;
-    let forward = |to| async move { way.read(to, hops, asked).await.map(|found| found.group) };
-    route(replica, zero, hops, Effect::Reads, local, forward).await
 }

@@ -20,10 +20,10 @@ use super::not_done;
 use crate::ledger::{Command, Journal, Outcome, PreparedCommand};
 use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::proposer::Proposed;
-use crate::replica::Replica;
 use crate::replica::journal_not_found;
 use crate::requests::reader::show_created;
 use crate::requests::route::{Effect, Local, REQUEST_TIMEOUT, route};
+use crate::requests::service::Service;
 use crate::requests::{Caller, Forward, refuse};
 
 /// How long the creation of a journal waits for the cluster to be formed.
@@ -36,7 +36,7 @@ const MAPPING_PATIENCE: Duration = Duration::from_secs(1);
 /// # Errors
 /// The reason for refusing the request.
 pub async fn create_journal<W: Forward>(
-    replica: &Replica,
+    service: &Service,
     way: &W,
     caller: Caller,
     request: v1::CreateJournalRequest,
@@ -46,11 +46,11 @@ pub async fn create_journal<W: Forward>(
     let create =
         if request.plain_names { Command::CreateJournalWithPlainNames } else { Command::CreateJournal };
     let create = prepare(create(settings.clone()))?;
-    let _permit = replica.admission.admit(create.len_bytes()).map_err(refuse)?;
-    let zero = replica.group_zero().map_err(refuse)?;
-    let asked = &for_any_leader(replica, &request).map_err(refuse)?;
+    let _permit = service.admission.admit(create.len_bytes()).map_err(refuse)?;
+    let zero = service.group_zero().map_err(refuse)?;
+    let asked = &for_any_leader(service, &request).map_err(refuse)?;
     let (effect, hops) = (Effect::Writes(0), caller.hops);
-    let group = match known_place(replica, &zero, hops, &settings.name).await {
+    let group = match known_place(service, &zero, hops, &settings.name).await {
         Some(group) => group,
         None => {
             let map = prepare(Command::MapJournal { name: settings.name.clone() })?;
@@ -58,19 +58,19 @@ pub async fn create_journal<W: Forward>(
             // The leader of group 0 does both steps.
             let forward =
                 |to| async move { way.create_journal(to, hops, asked).await.map(|made| made.group) };
-            route(replica, &zero, hops, effect, local, forward).await?
+            route(service, &zero, hops, effect, local, forward).await?
         }
     };
-    let group = replica.group(group).map_err(refuse)?;
-    let local = || create_here(replica, &group, &request, create.clone());
-    route(replica, &group, hops, effect, local, |to| way.create_journal(to, hops, asked)).await
+    let group = service.group(group).map_err(refuse)?;
+    let local = || create_here(service, &group, &request, create.clone());
+    route(service, &group, hops, effect, local, |to| way.create_journal(to, hops, asked)).await
 }
 
 /// The group for a new journal, if this node knows it. A forwarded request that reaches a node other than group 0's leader comes
 /// from that leader, which has already mapped the journal. So this node waits until it learns of the mapping. It must not ask back:
 /// the request would have no hop left.
-async fn known_place(replica: &Replica, zero: &Group, hops: u32, journal: &str) -> Option<u32> {
-    if replica.groups.count() == 1 {
+async fn known_place(service: &Service, zero: &Group, hops: u32, journal: &str) -> Option<u32> {
+    if service.groups.count() == 1 {
         return Some(0);
     }
     let mut applied = zero.state().applied();
@@ -114,15 +114,15 @@ async fn map_here(zero: &Group, map: Arc<PreparedCommand>) -> Local<u32> {
 
 /// The request as it is forwarded. Below level 6 the leader may be of 0.5.0, which takes what is unspecified for a journal without rules.
 fn for_any_leader(
-    replica: &Replica,
+    service: &Service,
     request: &v1::CreateJournalRequest,
 ) -> Result<v1::CreateJournalRequest, Refusal> {
-    let Err(too_low) = replica.ensure_level(conversion::LEVEL, "days") else { return Ok(request.clone()) };
+    let Err(too_low) = service.ensure_level(conversion::LEVEL, "days") else { return Ok(request.clone()) };
     if too_low.reason != Reason::LevelRefused || request.salvaged {
         // A cluster that is being formed has no older node.
         return Ok(request.clone());
     }
-    let group = replica.group_or_zero(&request.name);
+    let group = service.group_or_zero(&request.name);
     let known =
         group.and_then(|it| it.state().ledger().journal(&request.name).map(|it| it.settings().clone()));
     if let Some(known) = known {
@@ -147,15 +147,15 @@ fn ensure_declared(request: &v1::CreateJournalRequest) -> Result<(), Refusal> {
 
 /// Seq 1 of a new journal. None: it is a lost journal of an earlier release, and began without one.
 fn first_amendment(
-    replica: &Replica,
+    service: &Service,
     request: &v1::CreateJournalRequest,
 ) -> Result<Option<PreparedCommand>, Refusal> {
     let amend =
-        |key, amendment| replica.amendment(&request.name, key, request.business_date.clone(), amendment);
+        |key, amendment| service.amendment(&request.name, key, request.business_date.clone(), amendment);
     let production =
         || amend(records::PRODUCTION.to_owned(), v1::Amendment { production: true, ..Default::default() });
     if request.salvaged {
-        let zero = replica.group_zero()?;
+        let zero = service.group_zero()?;
         if zero.epoch() <= Epoch::FIRST.number && zero.state().ledger().reborn_at().is_none() {
             let why = "no takeover or restore has lost a journal of this cluster";
             return Err(Refusal::new(Reason::RequestMalformed, "salvaged", why));
@@ -163,7 +163,7 @@ fn first_amendment(
         return (request.accounts() == v1::AccountsRule::DeclaredForProduction).then(production).transpose();
     }
     ensure_declared(request)?;
-    match replica.ensure_level(conversion::LEVEL, "days") {
+    match service.ensure_level(conversion::LEVEL, "days") {
         Ok(()) => amend(conversion::amendment_key(1), conversion::amendment(&[])),
         // Level 5 has production journals, which the raise converts.
         Err(too_low) if too_low.reason == Reason::LevelRefused && request.days() != v1::DaysRule::Labels => {
@@ -175,12 +175,12 @@ fn first_amendment(
 }
 
 /// Whether a journal exists. If it does not, the cluster is formed, so its level is known.
-async fn is_created(replica: &Replica, group: &Group, name: &str) -> Result<bool, NoReadPoint> {
+async fn is_created(service: &Service, group: &Group, name: &str) -> Result<bool, NoReadPoint> {
     let exists = || group.state().ledger().journal(name).is_some();
     if exists() {
         return Ok(true);
     }
-    if !is_formed(&*replica.group_zero().map_err(NoReadPoint::Refused)?).await {
+    if !is_formed(&*service.group_zero().map_err(NoReadPoint::Refused)?).await {
         return Err(NoReadPoint::Refused(still_forming()));
     }
     // A new leader may not have applied the journal's creation yet.
@@ -191,17 +191,17 @@ async fn is_created(replica: &Replica, group: &Group, name: &str) -> Result<bool
 }
 
 async fn create_here(
-    replica: &Replica,
+    service: &Service,
     group: &Group,
     request: &v1::CreateJournalRequest,
     create: Arc<PreparedCommand>,
 ) -> Local<v1::Journal> {
-    let exists = match is_created(replica, group, &request.name).await {
+    let exists = match is_created(service, group, &request.name).await {
         Ok(exists) => exists,
         Err(NoReadPoint::NotLeader(_)) => return Local::NotLeader,
         Err(NoReadPoint::Refused(refusal)) => return Local::Refused(refusal),
     };
-    let commands = match commands_for(replica, group, request, (!exists).then_some(create)) {
+    let commands = match commands_for(service, group, request, (!exists).then_some(create)) {
         Ok(commands) => commands,
         Err(refusal) => return Local::Refused(refusal),
     };
@@ -245,17 +245,17 @@ fn is_cut_short(group: &Group, request: &v1::CreateJournalRequest) -> bool {
 
 /// What is left to propose. `create` is None if the journal exists. Its amendment may have been refused then, for want of a budget.
 fn commands_for(
-    replica: &Replica,
+    service: &Service,
     group: &Group,
     request: &v1::CreateJournalRequest,
     create: Option<Arc<PreparedCommand>>,
 ) -> Result<Vec<Arc<PreparedCommand>>, Refusal> {
     let commands = if let Some(create) = create {
-        let amendment = first_amendment(replica, request)?.map(|it| it.only_with_creation()).transpose()?;
+        let amendment = first_amendment(service, request)?.map(|it| it.only_with_creation()).transpose()?;
         Vec::from_iter([create].into_iter().chain(amendment.map(Arc::new)))
     } else {
         let amendment =
-            is_cut_short(group, request).then(|| first_amendment(replica, request).ok()).flatten().flatten();
+            is_cut_short(group, request).then(|| first_amendment(service, request).ok()).flatten().flatten();
         Vec::from_iter(amendment.map(Arc::new))
     };
     commands.first().map_or(Ok(()), |first| group.ensure_appendable(first))?;

@@ -17,9 +17,9 @@ use tercet_proto::v1::settlement::Stage;
 use crate::blocking::wait_for;
 use crate::ledger::{Journal, PositionRow};
 use crate::raft::group::{Group, NoReadPoint};
-use crate::replica::Replica;
 use crate::replica::journal_not_found;
 use crate::requests::route::REQUEST_TIMEOUT;
+use crate::requests::service::Service;
 
 /// Only a NOTE that gives a reason may have a waiver's key. Its payload is the reason as text, or a JSON object with a `reason`.
 pub(super) fn ensure_waivers_have_reasons(request: &v1::AppendRequest) -> Result<(), Refusal> {
@@ -47,7 +47,7 @@ fn stage_of(entry: &v1::Entry) -> Option<&v1::Settlement> {
 
 /// Passes every request that neither ends nor settles anything, and every request to an older journal, in which no waiver counts.
 pub(super) async fn check(
-    replica: &Replica,
+    service: &Service,
     group: &Arc<Group>,
     request: &v1::AppendRequest,
 ) -> Result<(), NoReadPoint> {
@@ -62,11 +62,11 @@ pub(super) async fn check(
     if !group.state().ledger().journal(&request.journal).is_some_and(Journal::is_production) {
         return Ok(());
     }
-    Check { replica, group, journal: &request.journal }.run(request).await.map_err(NoReadPoint::Refused)
+    Check { service, group, journal: &request.journal }.run(request).await.map_err(NoReadPoint::Refused)
 }
 
 struct Check<'a> {
-    replica: &'a Replica,
+    service: &'a Service,
     group: &'a Group,
     journal: &'a str,
 }
@@ -84,7 +84,7 @@ impl Check<'_> {
         let findings = match steps.first().map(Ending::by_entry) {
             None => return Ok(()),
             Some(Some(ending)) => wait_for(|| self.findings(ending))?,
-            Some(None) => self.replica.assess_stages(self.journal, steps).await?,
+            Some(None) => self.service.assessor.assess(self.journal, steps).await?,
         };
         wait_for(|| findings.iter().try_for_each(|finding| self.ensure_waived(finding)))
     }
@@ -120,8 +120,8 @@ impl Check<'_> {
     }
 
     fn findings(&self, ending: Ending) -> Result<Vec<Finding>, Refusal> {
-        let mut found = Vec::from_iter(ending.recovery_finding(&self.replica.open_recovery()?));
-        found.extend(ending.date_findings((self.replica.params.clock)() / 1_000_000));
+        let mut found = Vec::from_iter(ending.recovery_finding(&self.service.open_recovery()?));
+        found.extend(ending.date_findings((self.service.params.clock)() / 1_000_000));
         if let Ending::Seal(date) = ending {
             found.extend(self.unsettled_session(date)?.map(|session| unsettled(date, session)));
         }
