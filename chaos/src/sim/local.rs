@@ -19,7 +19,7 @@ pub(super) fn first_topology(common: &Common) -> v1::TopologyInfo {
 
 /// Adds what a replica knows about takeovers.
 pub(super) fn topology_at(replica: &Replica, first: v1::TopologyInfo) -> v1::TopologyInfo {
-    let open_recovery = replica.open_recovery().unwrap_or_default();
+    let open_recovery = replica.open_recovery().ok().flatten().unwrap_or_default();
     let alone = !replica.epochs.state().lost_zones().is_empty();
     v1::TopologyInfo { open_recovery, alone, ..first }
 }

@@ -15,12 +15,12 @@ fn unknown() -> Refusal {
 }
 
 impl Replica {
-    /// The id of the newest abandoned history, while clearing has to wait for one: it is open, and not presumed complete. Otherwise
-    /// it is empty.
+    /// The id of the newest abandoned history, while clearing has to wait for one: it is open, and not presumed complete. None:
+    /// it need not wait.
     ///
     /// # Errors
     /// RECOVERING while this node cannot tell.
-    pub fn open_recovery(&self) -> Result<String, Refusal> {
+    pub fn open_recovery(&self) -> Result<Option<String>, Refusal> {
         let zero = self.group_zero().ok().filter(|zero| zero.is_opened()).ok_or_else(unknown)?;
         let ledger = zero.state().ledger();
         if ledger.cluster().is_none() || self.is_original(&ledger) {
@@ -32,10 +32,10 @@ impl Replica {
         drop(ledger);
         for confirmed in confirmed {
             if !confirmed.map_or(Ok(false), |confirmed| self.holds_in_all_groups(&confirmed))? {
-                return Ok(newest);
+                return Ok(Some(newest));
             }
         }
-        Ok(String::new())
+        Ok(None)
     }
 
     /// Who has stated that an open history holds no lost answer. Empty: it is closed, or clearing waits for it. The caller holds no ledger.
@@ -62,6 +62,6 @@ impl Replica {
     /// Whether clearing has to wait for an abandoned history. True while this node cannot tell.
     #[must_use]
     pub fn is_recovery_open(&self) -> bool {
-        !self.open_recovery().is_ok_and(|id| id.is_empty())
+        !self.open_recovery().is_ok_and(|id| id.is_none())
     }
 }

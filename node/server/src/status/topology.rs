@@ -14,7 +14,7 @@ impl Node {
         // Clients that trust this level send their requests to the older nodes, too.
         info.level = self.identity.older_peers.level().unwrap_or_else(|| self.identity.level());
         // This only informs commands. The leader judges each step itself.
-        info.open_recovery = self.open_recovery().unwrap_or_default();
+        info.open_recovery = self.open_recovery().ok().flatten().unwrap_or_default();
         info.alone = !self.epochs.state().lost_zones().is_empty();
         let mut retired = self.topology.to_info().nodes;
         retired.retain(|node| info.nodes.iter().all(|present| present.id != node.id));

@@ -151,7 +151,7 @@ pub async fn get_journal<W: Forward>(
     let wanted = consistency(request.consistency).map_err(refuse)?;
     let group = group_of_journal(replica, way, asker.caller.hops, &request.name).await?;
     let (shown, name) = (group.clone(), request.name.clone());
-    let open_recovery = request.with_delivery.then(|| replica.open_recovery());
+    let open_recovery = request.with_delivery.then(|| replica.open_recovery().map(Option::unwrap_or_default));
     let show = move |point| {
         let delivery = open_recovery.clone().map(|open| show_delivery(&shown, &name, open?)).transpose()?;
         let has_emergency_policy = shown.has_emergency_policy();

@@ -120,7 +120,8 @@ impl Check<'_> {
     }
 
     fn findings(&self, ending: Ending) -> Result<Vec<Finding>, Refusal> {
-        let mut found = Vec::from_iter(ending.recovery_finding(&self.service.open_recovery()?));
+        let mut found =
+            Vec::from_iter(self.service.open_recovery()?.and_then(|id| ending.recovery_finding(&id)));
         found.extend(ending.date_findings((self.service.params.clock)() / 1_000_000));
         if let Ending::Seal(date) = ending {
             found.extend(self.unsettled_session(date)?.map(|session| unsettled(date, session)));

@@ -15,6 +15,21 @@ use crate::raft::group::Group;
 use crate::replica::Replica;
 use crate::requests::reader::{Reader, look_up_in_turn};
 
+/// A return that may be one of a POST.
+struct Candidate {
+    /// Its number in the request.
+    entry: u32,
+    instruction_id: String,
+    /// The key in its link.
+    target_key: String,
+}
+
+/// A candidate whose target is a booked POST.
+struct ReturnedPost<'a> {
+    candidate: &'a Candidate,
+    post: v1::Entry,
+}
+
 /// A return of a POST.
 struct Return {
     facts: HeldReturn,
@@ -32,7 +47,11 @@ pub(super) async fn complete(
     request: &v1::AppendRequest,
     command: Arc<PreparedCommand>,
 ) -> Result<Arc<PreparedCommand>, Refusal> {
-    let candidates = HeldReturn::candidates(request).map(|(at, id, key)| (at, id.to_owned(), key.to_owned()));
+    let candidates = HeldReturn::candidates(request).map(|(at, id, key)| Candidate {
+        entry: at,
+        instruction_id: id.to_owned(),
+        target_key: key.to_owned(),
+    });
     let candidates = Vec::from_iter(candidates);
     // A journal that is being converted makes claims already.
     let rules_of = |journal: &Journal| journal.payment_rules().or(journal.adoption().map(|_| [0, 0]));
@@ -59,34 +78,18 @@ fn without_payload(stored: &Unhashed<'_>) -> v1::Entry {
     v1::Entry { payload: Default::default(), ..stored.entry.to_proto() }
 }
 
-/// `candidates` are those of [`HeldReturn::candidates`].
-fn read(
-    reader: &Reader<'_>,
-    candidates: &[(u32, String, String)],
-    has_all_rules: bool,
-) -> Result<Vec<Return>, Refusal> {
+/// The candidates that return a POST, each with that POST's hold.
+fn read(reader: &Reader<'_>, candidates: &[Candidate], has_all_rules: bool) -> Result<Vec<Return>, Refusal> {
+    let posts = read_posts(reader, candidates)?;
+    let hold_keys = Vec::from_iter(posts.iter().map(|it| it.post.link.as_ref().map(|link| link.key.clone())));
     let sum = |entry: &v1::Entry| entry.postings.iter().map(|it| i128::from(it.amount)).sum::<i128>();
-    let mut posts = Vec::new();
-    reader.each_target(
-        &Vec::from_iter(candidates.iter().map(|(.., key)| Some(key.clone()))),
-        |at, post| {
-            if post.entry.kind() == Kind::Post && post.result.is_booked() {
-                posts.push((at, without_payload(post)));
-            }
-            true
-        },
-    )?;
+    let facts_of = if has_all_rules { HeldReturn::new } else { HeldReturn::unless_copied };
     let mut returns = Vec::new();
-    let links = Vec::from_iter(posts.iter().map(|(_, post)| post.link.as_ref().map(|link| link.key.clone())));
-    reader.each_target(&links, |at, stored| {
-        let (candidate, post) = &posts[at];
-        let (number, id, _) = &candidates[*candidate];
-        let hold = without_payload(stored);
-        let facts = if has_all_rules { HeldReturn::new } else { HeldReturn::unless_copied };
-        let facts = facts(*number, id, post.clone(), &hold);
+    reader.each_target(&hold_keys, |at, stored| {
+        let (ReturnedPost { candidate, post }, hold) = (&posts[at], without_payload(stored));
         returns.push(Return {
-            facts,
-            id: id.clone(),
+            facts: facts_of(candidate.entry, &candidate.instruction_id, post.clone(), &hold),
+            id: candidate.instruction_id.clone(),
             hold_seq: stored.seq,
             is_partial: sum(post) < sum(&hold),
             hold,
@@ -94,4 +97,19 @@ fn read(
         true
     })?;
     Ok(returns)
+}
+
+fn read_posts<'a>(
+    reader: &Reader<'_>,
+    candidates: &'a [Candidate],
+) -> Result<Vec<ReturnedPost<'a>>, Refusal> {
+    let target_keys = Vec::from_iter(candidates.iter().map(|it| Some(it.target_key.clone())));
+    let mut posts = Vec::new();
+    reader.each_target(&target_keys, |at, target| {
+        if target.entry.kind() == Kind::Post && target.result.is_booked() {
+            posts.push(ReturnedPost { candidate: &candidates[at], post: without_payload(target) });
+        }
+        true
+    })?;
+    Ok(posts)
 }

@@ -114,6 +114,6 @@ impl Review<'_> {
 
     fn open_recovery(&self) -> Option<String> {
         let ending = Ending::by_entry(self.request.entries.first()?)?;
-        Some(ending.recovery_finding(&self.service.open_recovery().ok()?)?.message)
+        Some(ending.recovery_finding(&self.service.open_recovery().ok()??)?.message)
     }
 }
