@@ -327,6 +327,7 @@ impl Replica {
     }
 
     /// The node's log.
+    #[inline]
     #[must_use]
     pub fn log(&self) -> &SegmentLog {
         &self.params.log
@@ -402,6 +403,7 @@ impl Replica {
     ///
     /// # Errors
     /// GROUP_NOT_FOUND; RECOVERING while the group is quarantined here.
+    #[inline]
     pub fn group(&self, group: u32) -> Result<Arc<Group>, Refusal> {
         self.groups.get(group)
     }
@@ -410,6 +412,7 @@ impl Replica {
     ///
     /// # Errors
     /// RECOVERING while the group is quarantined here.
+    #[inline]
     pub fn group_zero(&self) -> Result<Arc<Group>, Refusal> {
         self.groups.get(0)
     }

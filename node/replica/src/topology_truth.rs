@@ -81,6 +81,7 @@ struct Known {
 impl Deref for Truth {
     type Target = Topology;
 
+    #[inline]
     fn deref(&self) -> &Topology {
         &self.newest().topology
     }

@@ -372,6 +372,7 @@ impl Group {
     }
 
     /// The group's number.
+    #[inline]
     #[must_use]
     pub fn id(&self) -> u32 {
         self.params.group
@@ -384,6 +385,7 @@ impl Group {
     }
 
     /// Read access to the replicated state.
+    #[inline]
     #[must_use]
     pub fn state(&self) -> &GroupState {
         &self.state

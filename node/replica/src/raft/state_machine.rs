@@ -161,6 +161,7 @@ impl GroupState {
     }
 
     /// Read access to the ledger. Never hold the guard across an await.
+    #[inline]
     pub fn ledger(&self) -> RwLockReadGuard<'_, Ledger> {
         self.ledger.try_read_for(LOCKED_MAX).unwrap_or_else(|| wait_for(|| self.ledger.read()))
     }

@@ -112,6 +112,7 @@ impl Groups {
     }
 
     /// How many groups the cluster has.
+    #[inline]
     #[must_use]
     pub fn count(&self) -> u32 {
         u32::try_from(self.slots.len()).unwrap_or(u32::MAX)

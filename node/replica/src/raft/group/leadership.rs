@@ -110,6 +110,7 @@ impl Group {
     }
 
     /// Whether Raft has stopped. Nothing more will be known here.
+    #[inline]
     #[must_use]
     pub fn has_stopped(&self) -> bool {
         self.stopped.borrow().is_some()
@@ -262,12 +263,14 @@ impl Group {
     }
 
     /// The leader, if this node has heard it lately. Raft itself keeps naming a dead leader until another one is elected.
+    #[inline]
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.last_leader().filter(|leader| self.is_heard(*leader))
     }
 
     /// The leader of this node's term, heard lately or not. Use it to decide which node to ask.
+    #[inline]
     #[must_use]
     pub fn last_leader(&self) -> Option<u64> {
         self.known().leader
@@ -304,6 +307,7 @@ impl Group {
     }
 
     /// Whether this node leads.
+    #[inline]
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.known().leads

@@ -54,6 +54,7 @@ impl Group {
     }
 
     /// The number of the epoch that the log has reached.
+    #[inline]
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.lookup.epoch.load(Ordering::Acquire)
@@ -66,6 +67,7 @@ impl Group {
     }
 
     /// The class that a command must be placed as.
+    #[inline]
     #[must_use]
     pub fn class_of(&self, command: &PreparedCommand) -> Class {
         command.class(|journal| self.known_classes(journal).map(JournalClass::current))

@@ -134,6 +134,7 @@ impl Group {
     }
 
     /// The class that governs when a journal's entries become visible. `city` if there is no such journal.
+    #[inline]
     #[must_use]
     pub fn class_of_journal(&self, journal: &str) -> Class {
         self.classes_of(journal).current()
