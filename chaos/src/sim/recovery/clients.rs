@@ -10,7 +10,7 @@ use futures::TryStreamExt;
 use rand::RngExt;
 use tercet_clearing::ends::close_entry;
 use tercet_clearing::overrides::{Doubt, Overrides};
-use tercet_clearing::{Context, Journals, once, settle};
+use tercet_clearing::{Context, Journals, Reads, once, settle};
 use tercet_ledger::ledger::Command;
 use tercet_proto::v1;
 use tercet_proto::v1::DurabilityClass;

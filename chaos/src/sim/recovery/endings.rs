@@ -3,7 +3,7 @@
 //! Invariant: it is refused while a lost history waits for its salvage, and succeeds once the recovery is finished.
 
 use tercet_clearing::ends::{close_entry, cutoff_entry};
-use tercet_clearing::{Journals, once};
+use tercet_clearing::{Reads, once};
 use tercet_proto::refusal::Cause;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
