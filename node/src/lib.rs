@@ -1,9 +1,10 @@
-//! The Tercet node: the `tercet` command ([`ctl`]), and every module of the crates below it under one name.
+//! The Tercet node: the `tercet` command ([`ctl`]), and modules of the crates below it under one name.
 //!
 //! | crate | holds |
 //! |---|---|
 //! | [`tercet_ledger`] | what a node decides, without a clock, I/O or a runtime |
-//! | [`tercet_replica`] | a node without its ports: Raft, the data directory, clients' requests |
+//! | [`tercet_datadir`] | the files of a data directory |
+//! | [`tercet_replica`] | Raft groups, their background work, and takeovers |
 //! | [`tercet_server`] | the services around a replica, and their start and stop |
 //! | [`tercet_cli`] | every subcommand that runs no node |
 

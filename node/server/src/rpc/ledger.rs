@@ -26,7 +26,7 @@ use crate::raft::group::Group;
 use crate::requests::append::create_journal;
 use crate::requests::stream::StreamOrder;
 use crate::requests::turn::{geo_group, in_turn};
-use crate::requests::{self, balances, clearing, read};
+use crate::requests::{self, balances, clearing, read, settlement};
 
 /// The Ledger service. One instance serves the client address, another one the peer address.
 #[derive(Clone)]
@@ -370,18 +370,9 @@ impl LedgerService {
         let asker = asker_of(&self.node, &request, self.from_peers)?;
         self.ensure(&request, Act::Read, &request.get_ref().journal)?;
         let request = request.into_inner();
-        self.answer_of(
-            &request.journal,
-            crate::requests::settlement::plan(
-                self.node.replica.clone(),
-                self.node.peers.clone(),
-                Arc::new(tercet_base::clock::now_us),
-                asker,
-                request,
-            )
-            .await
-            .map_err(refuse),
-        )
+        let (node, clock) = (&self.node, Arc::new(tercet_base::clock::now_us));
+        let plan = settlement::plan(node.replica.clone(), node.peers.clone(), clock, asker, request.clone());
+        self.answer_of(&request.journal, plan.await.map_err(refuse))
     }
 
     pub(super) async fn get_positions(

@@ -54,7 +54,10 @@ macro_rules! unanswered {
     };
 }
 
-impl Carrier for Arc<Others> {
+/// The line to the others.
+struct Line(Arc<Others>);
+
+impl Carrier for Line {
     fn header(&self, to_node: u64, group: u32) -> v1::Header {
         v1::Header { from_node: 1, to_node, group, ..Default::default() }
     }
@@ -75,7 +78,7 @@ impl Carrier for Arc<Others> {
         mut requests: mpsc::UnboundedReceiver<v1::PeerAppendRequest>,
     ) -> BoxFuture<'static, Result<CarriedAnswers, String>> {
         let (answers, answered) = mpsc::unbounded_channel();
-        let others = self.clone();
+        let others = self.0.clone();
         tokio::spawn(async move {
             while let Some(request) = requests.recv().await {
                 let last =
@@ -262,7 +265,7 @@ impl Bed {
             index: Arc::new(Index::in_memory()),
             ledgers: BTreeMap::new(),
             proofs: Arc::new(Nothing),
-            peers: Transport::Carried(Arc::new(others.clone())),
+            peers: Transport::Carried(Arc::new(Line(others.clone()))),
             clock: Arc::new(now_us),
             free_bytes: Arc::new(|| None),
             reports: Arc::new(Nothing),
