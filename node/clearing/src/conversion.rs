@@ -196,8 +196,26 @@ pub async fn last_decision(
     }
 }
 
+/// Whether the decision with this key was made in this history.
+async fn is_of_history(
+    client: &dyn Journals,
+    journal: &str,
+    key: &str,
+    history: &str,
+) -> Result<bool, ClientError> {
+    if history.is_empty() {
+        return Ok(true);
+    }
+    let note = once::booked(client, journal, key).await?.and_then(|stored| stored.entry);
+    let payload = note.and_then(|note| serde_json::from_slice::<serde_json::Value>(&note.payload).ok());
+    Ok(payload.is_some_and(|payload| payload["history"] == history))
+}
+
 /// Records the choices, and returns those that are new. One is left out if it holds already, or if the journal cannot raise its question.
 /// A choice about floors or rules counts even while nothing raises its question, because programs go on.
+///
+/// `history` is empty until a takeover or a restore, and changes with each. A choice from before is recorded again, or salvage would book a
+/// lost one over it.
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
@@ -206,20 +224,27 @@ pub async fn decide(
     journal: &v1::Journal,
     choices: &[Choice],
     reason: &str,
+    history: &str,
 ) -> Result<Vec<Choice>, ClientError> {
     let (mut recorded, mut notes) = (Vec::new(), Vec::new());
     for question in questions(journal, true, true) {
         let Some(&choice) = question.choices().iter().find(|it| choices.contains(it)) else { continue };
         let (last, number) = last_decision(client, &journal.name, question).await?;
-        if last == Some(choice) {
+        if last == Some(choice)
+            && is_of_history(client, &journal.name, &choice.key(number - 1), history).await?
+        {
             continue;
+        }
+        let mut payload = json!({ "conversion": choice.name(), "reason": reason });
+        if !history.is_empty() {
+            payload["history"] = history.into();
         }
         recorded.push(choice);
         notes.push(v1::Entry {
             key: choice.key(number),
             kind: v1::entry::Kind::Note.into(),
             business_date: journal.business_date.clone(),
-            payload: json!({ "conversion": choice.name(), "reason": reason }).to_string().into(),
+            payload: payload.to_string().into(),
             ..Default::default()
         });
     }

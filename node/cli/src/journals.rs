@@ -7,6 +7,7 @@ mod doubts;
 pub(crate) mod entry;
 pub(crate) mod export;
 pub(crate) mod find;
+mod history;
 pub(crate) mod hold;
 pub mod journal;
 mod likely;

@@ -91,7 +91,7 @@ async fn a_cluster_formed_at_level_5_stays_there_until_it_is_decided_and_raised(
     .await;
     for (choice, is_new) in [(Choice::RaiseClass, true), (Choice::KeepCity, true), (Choice::KeepCity, false)]
     {
-        let recorded = decide(&client, &journal, &[choice], "a test").await.expect("a decision");
+        let recorded = decide(&client, &journal, &[choice], "a test", "").await.expect("a decision");
         assert_eq!(recorded.contains(&choice), is_new);
     }
     let raised = client.raise_level(0).await.expect("the raise");

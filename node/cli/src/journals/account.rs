@@ -1,6 +1,7 @@
 //! `tercet account`: declares accounts, sets their limits, freezes and closes them. Each change is an entry of the journal.
 //!
-//! Invariant: the account's declaration, or its last change, is not appended again: it is answered with its first receipt.
+//! Invariant: the account's declaration, or its last change, is not appended again: it is answered with its first receipt. Only a change
+//! from before a takeover or a restore is; see [`history`].
 
 mod declare;
 mod limits;
@@ -30,6 +31,7 @@ use self::declare::{DeclareArgs, declare};
 use self::limits::Limits;
 use self::report::report;
 use self::show::{list, show};
+use super::history;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::once::{self, append, is_key_used};
@@ -217,7 +219,16 @@ pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
     };
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
-    let receipt = change((&client, &journal), &which, rule).await?;
+    let (history, wanted, declares) =
+        (history::tag(&client).await, rule.status(), rule.role() != Role::Unspecified);
+    let mut receipt = change((&client, &journal), &which, rule, &history).await?;
+    // A declaration cannot be repeated, but the status that it has set can.
+    if declares && !receipt.key.ends_with(&history) {
+        let account = client.account(&which.journal, &which.account).await?;
+        if account.rule.is_some_and(|rule| rule.status() == wanted) {
+            receipt = change((&client, &journal), &which, status(wanted), &history).await?;
+        }
+    }
     report((&client, &journal), &which, &receipt).await
 }
 
@@ -226,17 +237,18 @@ async fn change(
     (client, journal): (&Client, &v1::Journal),
     which: &Which,
     rule: AccountRule,
+    history: &str,
 ) -> Result<v1::Receipt, Failure> {
     warn_if_odd(&which.account);
-    let entry = entry(journal, which, random_key(), rule);
+    let entry = entry(journal, which, random_key() + history, rule);
     // Nothing that cannot be read may keep anybody from freezing an account.
-    if let Some(receipt) = earlier_receipt(client, which, &entry).await.unwrap_or_default() {
+    if let Some(receipt) = earlier_receipt(client, which, &entry, history).await.unwrap_or_default() {
         return Ok(receipt);
     }
     match append(client, &which.journal, with_floors(entry.clone(), journal)).await {
         // Somebody else may have just declared the same.
         Err(error) if error.refusal().is_some_and(|refusal| refusal.reason == Reason::AccountConflict) => {
-            Ok(earlier_receipt(client, which, &entry).await?.ok_or(error)?)
+            Ok(earlier_receipt(client, which, &entry, history).await?.ok_or(error)?)
         }
         answer => Ok(answer?),
     }
@@ -299,11 +311,12 @@ async fn tie(tie: Tie, args: TieArgs) -> Result<(Which, AccountRule), Failure> {
     Ok((which, AccountRule { participant, role, status, ..AccountRule::default() }))
 }
 
-/// The receipt of the entry that says the same as this one: the account's declaration, or its last change.
+/// The receipt of the entry that says the same as this one: the account's declaration, or its last change if this history has made it.
 async fn earlier_receipt(
     client: &Client,
     which: &Which,
     entry: &v1::Entry,
+    history: &str,
 ) -> Result<Option<v1::Receipt>, Failure> {
     let account = match client.account(&which.journal, &which.account).await {
         Ok(account) => account,
@@ -319,7 +332,10 @@ async fn earlier_receipt(
         return Ok(None);
     }
     let stored = once::get(client, &which.journal, By::Seq(seq)).await?;
-    if stored.entry.as_ref().is_none_or(|earlier| !says_the_same(meaning(earlier), &wanted)) {
+    let counts = |earlier: &v1::Entry| {
+        (declares || earlier.key.ends_with(history)) && says_the_same(meaning(earlier), &wanted)
+    };
+    if !stored.entry.as_ref().is_some_and(counts) {
         return Ok(None);
     }
     Ok(Some(once::receipt_of(client, &which.journal, stored).await?))
@@ -371,7 +387,7 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
     let wanted = limits.read(&journal)?;
     warn_if_odd(&which.account);
-    let mut tried = None;
+    let (history, mut tried) = (history::tag(&client).await, None);
     loop {
         let account = client.account(&which.journal, &which.account).await?;
         let known = account.rule.unwrap_or_default();
@@ -391,9 +407,13 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
         // If the account has not changed, some other entry has the key. That must not keep anybody from setting a limit.
         let is_taken = tried.replace(account.changed_seq) == Some(account.changed_seq);
         let key = if is_taken { random_key() } else { key_after(&which.account, account.changed_seq) };
-        let entry =
-            entry(&journal, &which, key, AccountRule { limits: limits.collect(), ..AccountRule::default() });
-        if let Ok(Some(receipt)) = earlier_receipt(&client, &which, &entry).await {
+        let entry = entry(
+            &journal,
+            &which,
+            key + &history,
+            AccountRule { limits: limits.collect(), ..AccountRule::default() },
+        );
+        if let Ok(Some(receipt)) = earlier_receipt(&client, &which, &entry, &history).await {
             return report((&client, &journal), &which, &receipt).await;
         }
         match append(&client, &which.journal, entry).await {

@@ -19,9 +19,10 @@ use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, Has
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::once::append_named;
+use crate::common::once::{append_named, booked};
 use crate::common::output::{Column, counted, hex, print, printable, table, utc};
 use crate::journals::doubts::ensure_overridden;
+use crate::journals::history;
 
 /// Full name of [`v1::Journal`].
 const JOURNAL: &str = "tercet.v1.Journal";
@@ -199,10 +200,21 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
             client.holds(&name, None).await?.iter().filter(|hold| hold.timeout_suspended).count() as u64;
         "no hold is suspended".clone_into(&mut done);
     }
+    let history = history::tag(&client).await;
+    // One time-out that this history has set is enough to keep every lost one from being booked.
+    let first_key = format!("amendment-hold-timeout{history}");
+    let is_first = args.hold_timeout.is_some()
+        && !history.is_empty()
+        && booked(&client, &name, &first_key)
+            .await?
+            .and_then(|it| it.entry)
+            .is_none_or(|it| it.kind() != Kind::Amendment);
     let amendment = v1::Amendment {
         add_currencies: missing_currencies(&journal, args.currencies),
         default_class: class.into(),
-        hold_timeout_seconds: args.hold_timeout.filter(|seconds| *seconds != journal.hold_timeout_seconds),
+        hold_timeout_seconds: args
+            .hold_timeout
+            .filter(|seconds| is_first || *seconds != journal.hold_timeout_seconds),
         own_hold_timeouts: args.own_hold_timeouts && journal.own_hold_timeouts_from == 0,
         release_inherited_holds: suspended > 0,
         ..Default::default()
@@ -216,7 +228,10 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
         return dry_run::show(&journal, &amendment, suspended, &findings, args.json);
     }
     if amendment != v1::Amendment::default() {
-        let entry = amendment_entry(&journal, amendment)?;
+        let mut entry = amendment_entry(&journal, amendment, &history)?;
+        if is_first {
+            entry.key = first_key;
+        }
         ensure_overridden(&client, &journal, &overrides, &findings).await?;
         let receipt = append_named(&client, entry, |entry| append_as(&client, &name, entry, class)).await?;
         done = format!("amended by seq {}", receipt.seq);
@@ -241,7 +256,11 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
     ))
 }
 
-fn amendment_entry(journal: &v1::Journal, amendment: v1::Amendment) -> Result<v1::Entry, Failure> {
+fn amendment_entry(
+    journal: &v1::Journal,
+    amendment: v1::Amendment,
+    history: &str,
+) -> Result<v1::Entry, Failure> {
     let may_recur = amendment.hold_timeout_seconds.is_some() || amendment.release_inherited_holds;
     let mut entry = v1::Entry {
         key: "amendment".to_owned(),
@@ -256,6 +275,7 @@ fn amendment_entry(journal: &v1::Journal, amendment: v1::Amendment) -> Result<v1
     if let Some(head) = journal.head.as_ref().filter(|_| may_recur) {
         // Under the key of an equal, earlier amendment it would be a replay, and change nothing.
         bytes.extend_from_slice(&head.chain_hash);
+        bytes.extend_from_slice(history.as_bytes());
     }
     entry.key = format!("amendment-{:.32}", hex(&sha256(&bytes)));
     Ok(entry)

@@ -27,7 +27,7 @@ pub(super) async fn to(client: &Client, level: u16, is_migrated: bool) -> Result
         return raise(client, level.min(ALL_RULES - 1)).await;
     }
     for journal in conversion::pending(client).await? {
-        conversion::decide(client, &journal, &AS_BEFORE, "tercet dev keeps what it can").await?;
+        conversion::decide(client, &journal, &AS_BEFORE, "tercet dev keeps what it can", "").await?;
     }
     raise(client, level).await?;
     let (mut began, mut left) = (Instant::now(), usize::MAX);

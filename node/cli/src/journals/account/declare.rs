@@ -111,7 +111,7 @@ pub(super) async fn declare(args: DeclareArgs) -> Result<(), Failure> {
             limits,
             ..AccountRule::default()
         };
-        receipt = Some(change((&client, &journal), &which, rule).await?);
+        receipt = Some(change((&client, &journal), &which, rule, "").await?);
     }
     if fees {
         let marking = fee_marking(&which.account);
@@ -121,7 +121,7 @@ pub(super) async fn declare(args: DeclareArgs) -> Result<(), Failure> {
             status: Status::Frozen.into(),
             ..AccountRule::default()
         };
-        let marked = change((&client, &journal), &which, rule).await;
+        let marked = change((&client, &journal), &which, rule, "").await;
         which.account = account;
         let marked = marked.map_err(|failure| {
             failure.while_doing("the account exists, but without --fees; repeat the command")

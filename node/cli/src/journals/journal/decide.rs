@@ -108,7 +108,8 @@ pub(super) async fn decide(args: DecideArgs) -> Result<(), Failure> {
     let journal = client.get_journal(&name, Consistency::Linearizable).await?;
     ensure_possible(&client, &journal, &asked).await?;
     let choices: Vec<Choice> = asked.iter().map(|(_, choice)| *choice).collect();
-    let recorded = conversion::decide(&client, &journal, &choices, &args.reason).await?;
+    let history = crate::journals::history::tag(&client).await;
+    let recorded = conversion::decide(&client, &journal, &choices, &args.reason, &history).await?;
 
     let topology = client.topology().await?;
     let mut survey =

@@ -284,7 +284,7 @@ impl Judge {
             .others
             .iter()
             .filter_map(|other| other.entry.as_ref())
-            .find(|other| other.kind() == Kind::Account);
+            .rfind(|other| other.kind() == Kind::Account && other.body != entry.body);
         let hold = holders
             .target
             .as_ref()
@@ -297,7 +297,7 @@ impl Judge {
                     format!("{} has its references, and may be the same payment", quote(&other.key)),
                     is_unique && holders.has_unique_references,
                 ),
-                (_, Some(other)) if other.body != entry.body => (
+                (_, Some(other)) => (
                     format!(
                         "{} has changed the account since, and this older change would override that",
                         quote(&other.key)
