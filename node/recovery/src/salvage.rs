@@ -3,7 +3,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `order`, `output` | what a salvage is told, and what it tells |
-//! | `selection`, `named` | name entries by their seqs or their file, and find the histories that have the named entries |
+//! | `selection` | names entries by their seqs or their file |
 //! | `leave` | the decisions to leave entries out, as the cluster keeps them (pure) |
 //! | `sources`, `forks`, `parting` | sort the logs by epoch and branch, replay them, and find where the cluster parts from them |
 //! | `backup` | finds a backup's abandoned epochs, and makes a log of each |
@@ -32,7 +32,6 @@ mod decide;
 mod forks;
 mod leave;
 mod list;
-mod named;
 mod order;
 mod outcome;
 mod output;

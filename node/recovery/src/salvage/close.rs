@@ -6,6 +6,8 @@
 //! Invariants: evidence against a verdict, and what the order leaves out, are recorded before anything is booked or closed, so a run that is
 //! killed leaves no false verdict and loses no decision; a report follows a pass that has known the cluster's newest decisions.
 
+mod named;
+
 use std::collections::{BTreeSet, HashSet};
 
 use tercet_datadir::salvage::Evidence;
@@ -20,7 +22,6 @@ use super::changes::{Change, lost_changes, names_change};
 use super::coverage::Coverage;
 use super::decide::{Decisions, transaction_named, was_passed_over};
 use super::leave::{Flags, Lost, is_same_decision};
-use super::named;
 use super::order::Order;
 use super::output::{Event, Output};
 use super::sources::{Replayed, left_in_old_logs, left_out, lost_records};
@@ -39,9 +40,9 @@ type HeldBack = HashSet<(String, String)>;
 /// One run that books.
 pub(super) struct Run<'a> {
     client: &'a dyn Control,
-    pub(super) order: &'a Order,
-    pub(super) all: &'a [Abandoned],
-    pub(super) branches: &'a [Replayed<'a>],
+    order: &'a Order,
+    all: &'a [Abandoned],
+    branches: &'a [Replayed<'a>],
     /// One for each history.
     coverages: &'a [Coverage],
     /// The directories whose logs could not be read, each with its history.
@@ -158,7 +159,7 @@ impl<'a> Run<'a> {
 
     /// Whether the entries of a branch are booked for the history `owner`. What cannot be read of that history may have been salvaged from
     /// an earlier one. With fewer disks than then, entries that nobody acknowledged would look possible.
-    pub(super) fn is_booked_for(&self, owner: usize, branch: &Replayed<'_>) -> bool {
+    fn is_booked_for(&self, owner: usize, branch: &Replayed<'_>) -> bool {
         let (of, has_gaps) = (branch.source.owner, !self.coverages[owner].report.gaps.is_empty());
         of == owner || of < owner && has_gaps && self.all[of].was_booked() && self.has_earlier_directories(of)
     }
@@ -167,7 +168,7 @@ impl<'a> Run<'a> {
         self.branches.iter().filter(move |branch| branch.source.owner == owner)
     }
 
-    pub(super) fn changes(&self, owner: usize) -> impl Iterator<Item = Change<'a>> {
+    fn changes(&self, owner: usize) -> impl Iterator<Item = Change<'a>> {
         let was_restored = self.all[owner..].iter().any(|history| history.takeover().is_none());
         self.branches_of(owner).flat_map(move |branch| lost_changes(&branch.groups, was_restored))
     }

@@ -16,7 +16,6 @@ use tercet_ledger::identity::Origin;
 use tercet_proto::v1::salvage_report::Left;
 
 use super::outcome::{Old, is_imported, name_of};
-use super::selection::has_seq;
 
 /// Maximum number of entries that a selection records by name. For more, it records its patterns and the time of those entries.
 pub(super) const NAMED_MAX: usize = 200;
@@ -48,6 +47,21 @@ impl From<&Old> for Lost {
 /// A pattern matches exactly, or by its beginning if it ends with `*`.
 pub(super) fn matches(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |beginning| name.starts_with(beginning))
+}
+
+/// The journal, and the first and last seq. None: the pattern has another form.
+pub(super) fn parse_seqs(pattern: &str) -> Option<(&str, u64, u64)> {
+    let (journal, seqs) =
+        pattern.split_once('#').filter(|(journal, _)| !journal.contains([':', '/', '.']))?;
+    let (first, last) = seqs.split_once('-').unwrap_or((seqs, seqs));
+    Some((journal, first.parse().ok()?, last.parse().ok()?))
+}
+
+/// Whether a pattern of seqs includes the entry with this name and seq.
+pub(super) fn has_seq(pattern: &str, name: &str, seq: Option<u64>) -> bool {
+    parse_seqs(pattern).zip(seq).is_some_and(|((journal, first, last), seq)| {
+        (first..=last).contains(&seq) && name.split_once(':').is_some_and(|(of, _)| of == journal)
+    })
 }
 
 fn is_excepted(left: &Left, name: &str) -> bool {
@@ -190,6 +204,21 @@ mod tests {
             true if any(&|left| names(left, &lost.name)) => "named",
             true if any(&|left| covers(left, lost)) => "left",
             true => "asked",
+        }
+    }
+
+    #[test]
+    fn seqs_are_of_one_journal_and_no_key_is_taken_for_them() {
+        for (pattern, seq, expected) in [
+            ("j#7", Some(7), true),
+            ("j#5-7", Some(5), true),
+            ("j#5-7", Some(8), false),
+            ("j#5-7", None, false),
+            ("k#5-7", Some(6), false),
+            ("j:#7", Some(7), false),
+            ("j#7-", Some(7), false),
+        ] {
+            assert_eq!(has_seq(pattern, "j:#7", seq), expected, "{pattern} {seq:?}");
         }
     }
 

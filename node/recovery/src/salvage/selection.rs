@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use tercet_clearing::import::Contents;
 use tercet_proto::v1::salvage_report::Left;
 
-use super::leave::{Lost, NAMED_MAX};
+use super::leave::{Lost, NAMED_MAX, has_seq, parse_seqs};
 use super::outcome::{Old, is_rejection, name_of};
 use super::sources::Replayed;
 use super::survey::lost_entries;
@@ -25,21 +25,6 @@ pub enum Selection {
     File(String, Contents),
     /// The same in one journal.
     FileIn { journal: String, name: String, contents: Contents },
-}
-
-/// The journal, and the first and last seq. None: the pattern has another form.
-fn parse_seqs(pattern: &str) -> Option<(&str, u64, u64)> {
-    let (journal, seqs) =
-        pattern.split_once('#').filter(|(journal, _)| !journal.contains([':', '/', '.']))?;
-    let (first, last) = seqs.split_once('-').unwrap_or((seqs, seqs));
-    Some((journal, first.parse().ok()?, last.parse().ok()?))
-}
-
-/// Whether a pattern of seqs includes the entry with this name and seq.
-pub(super) fn has_seq(pattern: &str, name: &str, seq: Option<u64>) -> bool {
-    parse_seqs(pattern).zip(seq).is_some_and(|((journal, first, last), seq)| {
-        (first..=last).contains(&seq) && name.split_once(':').is_some_and(|(of, _)| of == journal)
-    })
 }
 
 impl Selection {
@@ -104,24 +89,4 @@ fn add(left: &mut Left, old: &Old) {
         left.entries.pop();
     }
     left.entries.push(format!("{journal}#{}-{seq}", first.unwrap_or(seq)));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn seqs_are_of_one_journal_and_no_key_is_taken_for_them() {
-        for (pattern, seq, expected) in [
-            ("j#7", Some(7), true),
-            ("j#5-7", Some(5), true),
-            ("j#5-7", Some(8), false),
-            ("j#5-7", None, false),
-            ("k#5-7", Some(6), false),
-            ("j:#7", Some(7), false),
-            ("j#7-", Some(7), false),
-        ] {
-            assert_eq!(has_seq(pattern, "j:#7", seq), expected, "{pattern} {seq:?}");
-        }
-    }
 }

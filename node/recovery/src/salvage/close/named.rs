@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 
 use tercet_proto::v1::salvage_report::Left;
 
-use super::changes::names_change;
-use super::close::Run;
-use super::leave::matches;
-use super::outcome::name_of;
-use super::selection::Selection;
-use super::sources::Replayed;
-use super::survey::lost_entries;
+use super::Run;
 use crate::error::Error;
+use crate::salvage::changes::names_change;
+use crate::salvage::leave::matches;
+use crate::salvage::outcome::name_of;
+use crate::salvage::selection::Selection;
+use crate::salvage::sources::Replayed;
+use crate::salvage::survey::lost_entries;
 
 /// Adds the closed histories that have named entries to `chosen`, and returns what the order leaves out by seqs or by files. An `--accept`
 /// and seqs mean a closed history only if no chosen one has their entries.
