@@ -1,6 +1,6 @@
 //! The layers hold: each library's name stays in its room, `unsafe` in one file, no `mod.rs`, no clock in the pure modules.
 //!
-//! A use of a name outside its room is a design decision: write it down in `docs/design`, then change this file.
+//! A use of a name outside its room is a design decision: write it down in `docs/contributors`, then change this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
