@@ -59,7 +59,7 @@ pub use self::contents::Contents;
 pub(crate) use self::draft::keys::is_imported;
 pub use self::draft::payload::Payload;
 use self::lookup::books::Books;
-pub use self::lookup::tombstones::{Fate, Tombstone, tombstone_notes};
+pub use self::lookup::tombstones::{Fate, Tombstone, tombstone_note};
 use self::read::files::{self, InputFile};
 use self::read::input::{Part, Rules};
 use crate::context::{Context, Host, Work};

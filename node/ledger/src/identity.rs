@@ -195,6 +195,8 @@ pub struct Facts {
     pub form: Form,
     /// Whether it has a UETR.
     pub has_uetr: bool,
+    /// Whether a recovery has [left it out](crate::left_out), so that it is not booked.
+    pub is_left_out: bool,
     /// Its date, by [`Facts::day_of`].
     pub day: u16,
     /// The [`digest`] of its EndToEndId, or of a return's own id.
@@ -216,21 +218,23 @@ impl Facts {
         u16::try_from(number / 10_000 % 170 * 372 + number / 100 % 100 * 31 + number % 100).unwrap_or(0)
     }
 
-    /// The first byte has the form, and 16 for a UETR. Its upper three bits are 0.
+    /// The first byte has the form, 16 for a UETR, and 32 if it is left out. Its upper two bits are 0.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let ([d0, d1], [i0, i1, i2, i3]) = (self.day.to_le_bytes(), self.id.to_le_bytes());
         let ([p0, p1, p2], [s0, s1, s2, s3]) = (self.payee, self.sender.to_le_bytes());
-        [self.form as u8 | u8::from(self.has_uetr) << 4, d0, d1, i0, i1, i2, i3, p0, p1, p2, s0, s1, s2, s3]
+        let first = self.form as u8 | u8::from(self.has_uetr) << 4 | u8::from(self.is_left_out) << 5;
+        [first, d0, d1, i0, i1, i2, i3, p0, p1, p2, s0, s1, s2, s3]
     }
 
-    /// Reverses [`Facts::to_bytes`], whatever the upper three bits are.
+    /// Reverses [`Facts::to_bytes`], whatever the upper two bits are.
     #[must_use]
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let [first, d0, d1, i0, i1, i2, i3, p0, p1, p2, s0, s1, s2, s3] = bytes;
         Self {
             form: Form::ALL.get(usize::from(first & 15)).copied().unwrap_or_default(),
             has_uetr: first & 16 != 0,
+            is_left_out: first & 32 != 0,
             day: u16::from_le_bytes([d0, d1]),
             id: u32::from_le_bytes([i0, i1, i2, i3]),
             payee: [p0, p1, p2],
@@ -301,7 +305,9 @@ pub fn judge(rule: Rule, new: &Facts, old: &Facts) -> Option<Repetition> {
         Rule::IdInFile => (!have_uetrs).then_some(Duplicate),
         Rule::ReturnAmount => (new.form.is_imported() && !differ(new.id, old.id)).then_some(Doubt),
     };
-    if found == Some(ChangedRow) { found } else { found.min(beside_cover(new.form, old.form)) }
+    let found = if found == Some(ChangedRow) { found } else { found.min(beside_cover(new.form, old.form)) };
+    // What is left out may have been wrong, paid in another way, or only put off.
+    if old.is_left_out { found.min(Some(Doubt)) } else { found }
 }
 
 #[cfg(test)]
@@ -315,7 +321,8 @@ mod tests {
         let has = |letter| letters.contains(letter);
         let (id, sender) = (u32::from(has('1')) + 2 * u32::from(has('2')), 1 + u32::from(has('s')));
         let sender = if form == Post || form.is_imported() && form != OldImport { sender } else { 0 };
-        Facts { form, has_uetr: has('u'), day: has('d').into(), id, payee: [has('p').into(); 3], sender }
+        let (day, payee) = (has('d').into(), [has('p').into(); 3]);
+        Facts { form, has_uetr: has('u'), is_left_out: false, day, id, payee, sender }
     }
 
     #[test]
@@ -365,7 +372,13 @@ mod tests {
                 [expected; 2],
                 "{rule:?} {one:?} {other:?}"
             );
-            assert_eq!(Facts::from_bytes(other.to_bytes()), other);
+            let left_out = Facts { is_left_out: true, ..other };
+            assert_eq!(
+                judge(rule, &one, &left_out),
+                expected.and(Some(Doubt)),
+                "{rule:?} {one:?} {left_out:?}"
+            );
+            assert_eq!([other, left_out].map(|it| Facts::from_bytes(it.to_bytes())), [other, left_out]);
         }
     }
 
@@ -383,7 +396,16 @@ mod tests {
         }
         assert_eq!(Origin::of("iso:330a7fc5fd11aa7847ec241f36b19bf7"), None);
         let day = Facts::day_of(date.unwrap());
-        let facts = Facts { form: Customer, has_uetr: true, day, id: 1, payee: [2, 3, 4], sender: 5 };
+        let facts = Facts {
+            form: Customer,
+            has_uetr: true,
+            is_left_out: false,
+            day,
+            id: 1,
+            payee: [2, 3, 4],
+            sender: 5,
+        };
         assert_eq!(facts.to_bytes(), [21, 212, 226, 1, 0, 0, 0, 2, 3, 4, 5, 0, 0, 0]);
+        assert_eq!(Facts { is_left_out: true, ..facts }.to_bytes()[0], 53);
     }
 }

@@ -10,7 +10,7 @@
 //! | [`level`] | what a cluster may write |
 //! | [`doubts`] | what stops an irreversible step in a production journal, and how it is waived |
 //! | [`payment`] | who pays whom in an entry, and under which name |
-//! | [`identity`] | what repeats a payment |
+//! | [`identity`], [`left_out`] | what repeats a payment; how one that a recovery has left out still counts |
 
 pub mod access;
 pub mod approval;
@@ -22,6 +22,7 @@ pub mod epoch;
 pub mod floors;
 pub mod identity;
 pub mod ledger;
+pub mod left_out;
 pub mod level;
 #[allow(missing_docs)]
 pub mod likeness;

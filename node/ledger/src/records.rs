@@ -43,6 +43,7 @@ pub const PRODUCTION: &str = "tercet-production";
 pub(crate) const WAIVER: &str = "tercet-waiver-";
 const HOLD_TIMEOUT: &str = "tercet-timeout-";
 const HOLD_SALVAGED: &str = "tercet-salvaged-hold-";
+const LEFT_OUT: &str = "tercet-left-out-";
 /// The beginning of the key of a NOTE that has the ACCOUNT entries of its request judged as a writer's, whoever sends them.
 pub const AS_WRITER: &str = "tercet-as-writer-";
 
@@ -142,6 +143,17 @@ pub fn is_salvaged_hold_key(key: &str) -> bool {
     key.strip_prefix(HOLD_SALVAGED).is_some_and(is_id)
 }
 
+/// The key of the [mark](crate::left_out) of the entry with this content hash.
+pub(crate) fn left_out_key(content_hash: &[u8; 32]) -> String {
+    format!("{LEFT_OUT}{}", hex::encode(&content_hash[..16]))
+}
+
+/// Whether a key is that of a [mark](crate::left_out).
+#[must_use]
+pub fn is_left_out_key(key: &str) -> bool {
+    key.strip_prefix(LEFT_OUT).is_some_and(is_id)
+}
+
 /// Whether a key is one of those that waivers have.
 #[must_use]
 pub fn is_waiver_key(key: &str) -> bool {
@@ -172,7 +184,9 @@ fn is_currency(text: &str) -> bool {
 /// Whether only a clearing operator may use a key, or link to the entry that has it.
 #[must_use]
 pub fn is_reserved_key(key: &str) -> bool {
-    let Some(rest) = key.strip_prefix("settle-") else { return is_hold_record(key) || is_waiver_key(key) };
+    let Some(rest) = key.strip_prefix("settle-") else {
+        return is_hold_record(key) || is_waiver_key(key) || is_left_out_key(key);
+    };
     let numbers = |texts: &[&str]| texts.iter().all(|text| is_number(text));
     match rest.split('-').collect::<Vec<_>>()[..] {
         ["restored" | "decision", seq, number] => numbers(&[seq, number]),
@@ -308,6 +322,7 @@ mod tests {
             late,
             timeout_key(&[7; 32]),
             salvaged_hold_key("h"),
+            left_out_key(&[7; 32]),
         ];
         for key in reserved.iter().chain(&others) {
             assert!(is_reserved_key(key), "{key}");

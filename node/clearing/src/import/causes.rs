@@ -132,7 +132,7 @@ causes! {
         "a payment with this MsgId and these references is booked and stands, but its text has changed; do not send it again unless it is another payment";
     ChangedRejection: Pending, "NARR", "a row with this id, banks and amount was rejected; this one differs only in other columns, and waits for the clearing house",
         doubt: "its bank may have paid it in another way since";
-    LeftOut: Pending, "NARR", "a payment with this reference and amount was left out of a recovery; this one waits for the clearing house",
+    LeftOut: Pending, "NARR", "it may repeat a transaction that was left out of a recovery, and waits for the clearing house",
         doubt: "it may be wrong, or may have been paid in another way";
     ByOperator: Recorded, "MS03", "the clearing house has rejected it; a payment that was accepted before under its references stands";
     RefusedAsTwin: Recorded, "AM05", "a payment with this date and TxId is booked already", doubt: OF_0_3_0;

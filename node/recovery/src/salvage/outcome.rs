@@ -19,6 +19,7 @@ use tercet_clearing::import::Tombstone;
 use tercet_clearing::participants::Banks;
 use tercet_datadir::salvage::Evidence;
 use tercet_ledger::identity::{Label, Origin};
+use tercet_ledger::left_out;
 use tercet_ledger::records::IMPORTED;
 use tercet_proto::canonical::{EntryHasher, sha256};
 use tercet_proto::v1;
@@ -95,6 +96,8 @@ pub(super) struct Holders {
     pub(super) others: Vec<v1::StoredEntry>,
     /// Some entries of the new history lie in a hole, so `others` may be incomplete.
     pub(super) may_lack_others: bool,
+    /// If its mark would be missing once it is left out: the entry that it links to, and the hold of that.
+    pub(super) unmarked: Option<Vec<v1::Entry>>,
     /// It ends a session that has ended.
     pub(super) has_ended: bool,
     /// It settles a session that holds other payments now than it did then.
@@ -152,6 +155,8 @@ pub(super) struct Verdict {
     pub(super) was_sent_out: bool,
     /// The journal's open date, if nothing has its key.
     pub(super) free_on: Option<String>,
+    /// The mark that is due if it is left out.
+    pub(super) mark: Option<v1::Entry>,
     /// It is a hold that has timed out with nothing posted.
     pub(super) has_timed_out: bool,
     /// The seq of a NOTE under its key that has the form of a tombstone for an entry that is left out. Any writer can append one.
@@ -263,6 +268,7 @@ impl Verdict {
             is_moot: false,
             was_sent_out: false,
             free_on: None,
+            mark: None,
             has_timed_out: false,
             left_out_at: None,
             is_in_force: false,
@@ -282,6 +288,14 @@ impl Verdict {
     }
 }
 
+/// The journal, the request and the TxId that the parts of one payment share.
+type PartOf = (String, (u64, u32), String);
+
+fn part_of(Old { entry, salvaged, request, .. }: &Old) -> Option<PartOf> {
+    let ids = entry.references.as_ref().filter(|_| Label::of(&entry.key) == Some(Label::Part))?;
+    Some((salvaged.journal.clone(), (*request)?, ids.transaction_id.clone()))
+}
+
 /// Judges the entries of the lost city in their order, after it has foreseen them all.
 #[derive(Debug, Default)]
 pub(super) struct Judge {
@@ -297,6 +311,8 @@ pub(super) struct Judge {
     paid_instead: HashMap<(String, String), Vec<String>>,
     /// How many POSTs a lost request has, by journal, request and hold.
     posts: HashMap<(String, (u64, u32), String), usize>,
+    /// The postings of all parts of a payment.
+    parts: HashMap<PartOf, Vec<v1::Posting>>,
     /// The postings of the lost reversals that are still to be booked, by journal and target.
     reversing: HashMap<(String, String), Vec<v1::Posting>>,
     /// By journal.
@@ -341,6 +357,9 @@ impl Judge {
             return;
         }
         self.holds.entry(salvaged.journal.clone()).or_default().foresee(old);
+        if let Some(payment) = part_of(old) {
+            self.parts.entry(payment).or_default().extend_from_slice(&entry.postings);
+        }
         if let Some((request, link)) =
             old.request.zip(entry.link.as_ref()).filter(|_| entry.kind() == Kind::Post)
         {
@@ -371,10 +390,18 @@ impl Judge {
         let is_left_out = |own: &&v1::StoredEntry| tombstone_in(own).is_some_and(|it| it.is_left_out());
         Some(Verdict {
             free_on,
+            mark: dates.and_then(|dates| self.mark_of(old, holders, &dates.open)),
             left_out_at: own.filter(is_left_out).filter(|_| !is_rejection(&old.entry)).map(|own| own.seq),
             is_in_force: holders.has_in_force(&old.entry, &verdict),
             ..verdict
         })
+    }
+
+    fn mark_of(&self, old: &Old, holders: &Holders, date: &str) -> Option<v1::Entry> {
+        let targets = holders.unmarked.as_deref()?;
+        let parts = part_of(old).filter(|_| old.entry.link.is_none()).and_then(|it| self.parts.get(&it));
+        let whole = parts.map(|postings| v1::Entry { postings: postings.clone(), ..old.entry.clone() });
+        left_out::mark(&old.entry, whole.as_ref().map_or(targets, std::slice::from_ref), date)
     }
 
     /// Of an entry that the lost history has not recorded as refused.

@@ -10,6 +10,7 @@ use tercet_clearing::Journals;
 use tercet_clearing::conversion::question_of;
 use tercet_clearing::house::house_name;
 use tercet_clearing::participants::Banks;
+use tercet_ledger::left_out::mark_key;
 use tercet_ledger::payment::is_given;
 use tercet_proto::client::ClientError;
 use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
@@ -306,6 +307,33 @@ impl<'a> Present<'a> {
         Ok(named)
     }
 
+    /// See [`Holders::unmarked`]. Entries that are lost themselves may be booked before this one is left out.
+    async fn unmarked(
+        &self,
+        old: &Old,
+        journal: &Journal,
+        holders: &Holders,
+    ) -> Result<Option<Vec<v1::Entry>>, Error> {
+        let (name, entry) = (&old.salvaged.journal, &old.entry);
+        let Some(key) = mark_key(entry) else { return Ok(None) };
+        // While its key is free, the mark goes with its tombstone.
+        let is_free = holders.own.is_none() && !holders.is_unreadable;
+        let is_booked = holders.own.as_ref().is_some_and(|own| stands_for(entry, own));
+        if is_booked || !is_free && !matches!(self.by_key(name, &key).await?, Lookup::Free) {
+            return Ok(None);
+        }
+        let booked_or_lost = |stored: Option<v1::StoredEntry>, link: &v1::Link| {
+            let lost = || Some(journal.lost.get(&transaction_of(&link.key))?.1.clone());
+            stored.filter(|it| it.refused.is_none()).and_then(|it| it.entry).or_else(lost)
+        };
+        let target = entry.link.as_ref().and_then(|link| booked_or_lost(holders.target.clone(), link));
+        let hold = match target.as_ref().and_then(|target| target.link.as_ref()) {
+            Some(link) => booked_or_lost(self.by_key(name, &link.key).await?.found(), link),
+            None => None,
+        };
+        Ok(Some(target.into_iter().chain(hold).collect()))
+    }
+
     /// Looks a lost entry up.
     pub(super) async fn holders(&self, old: &Old) -> Result<Holders, Error> {
         let (name, entry) = (&old.salvaged.journal, &old.entry);
@@ -348,6 +376,7 @@ impl<'a> Present<'a> {
             holders.is_target_timing_out =
                 holders.target.as_ref().is_some_and(|hold| journal.timing_out.contains(&hold.seq));
         }
+        holders.unmarked = self.unmarked(old, journal, &holders).await?;
         let hold = holders.target.as_ref().filter(|_| entry.kind() == Kind::Post);
         // A POST has the references of its hold, also if that is lost and will not be booked.
         let lost_hold = entry.link.as_ref().filter(|_| entry.kind() == Kind::Post);

@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tercet_ledger::access::Act;
 use tercet_ledger::conversion::habits::{self, Example};
 use tercet_ledger::conversion::{self, Choice, Question};
 use tercet_proto::reason::Reason;
@@ -86,7 +87,13 @@ fn choices_for(
 }
 
 /// Returns once the recent entries of a journal have their claims. It goes on where an earlier call or leader has stopped.
-pub async fn adopt_entries(group: &Arc<Group>, name: &str) -> Result<(), Refusal> {
+pub async fn adopt_entries(replica: &Replica, group: &Arc<Group>, name: &str) -> Result<(), Refusal> {
+    let table = replica.access_table();
+    let is_writer = |author: &str| {
+        table.as_ref().zip(author.parse::<Who>().ok()).is_some_and(|(table, who)| {
+            table.allows_in(&who, Act::Append, name) && !table.allows_in(&who, Act::Clear, name)
+        })
+    };
     let mut first_recent = None;
     loop {
         let Some(adoption) =
@@ -103,7 +110,7 @@ pub async fn adopt_entries(group: &Arc<Group>, name: &str) -> Result<(), Refusal
                     Some(known) => known,
                     None => *first_recent.insert(group.state().ledger().first_recent_seq(name, until)?),
                 };
-                older::batch(group, name, through, [first, until])
+                older::batch(group, name, through, [first, until], &is_writer)
             })?,
         };
         let command = Command::AdoptEntries(Box::new(batch));
@@ -133,7 +140,7 @@ async fn convert(
     if wait_for(|| choices_for(group, name, look))?.is_none() {
         return Ok(());
     }
-    adopt_entries(group, name).await?;
+    adopt_entries(replica, group, name).await?;
     // A decision may have been replaced meanwhile.
     let Some(choices) = wait_for(|| choices_for(group, name, || Ok(None)))? else { return Ok(()) };
     // Nobody has been asked, and the accounts about which somebody would be may still be among the lost entries.

@@ -188,7 +188,7 @@ async fn append_checked(
         seal::check(service, group, request).await?;
         doubts::check(service, group, request).await?;
         if request.entries.iter().any(|it| matches!(&it.body, Some(Body::Amendment(it)) if it.all_rules)) {
-            convert::adopt_entries(group, &request.journal).await.map_err(NoReadPoint::Refused)?;
+            convert::adopt_entries(service, group, &request.journal).await.map_err(NoReadPoint::Refused)?;
         }
         clearing::with_payment_rules(request, &admitted.prepared).map_err(NoReadPoint::Refused)
     };

@@ -5,6 +5,7 @@
 use tercet_iso20022::message::MessageType;
 use tercet_ledger::identity::{Form, Label, Origin};
 use tercet_ledger::payment::agrees;
+use tercet_ledger::records::is_left_out_key;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 
@@ -20,10 +21,11 @@ use crate::import::read::input::Instruction;
 use crate::import::slots::{Outcome, Slot, State};
 
 /// What the ledger's refusal of a duplicate or a doubt means. A key that is taken looks like a duplicate, until it is looked up.
-pub(super) fn repetition(reason: &str, seq: Option<&String>) -> Option<Cause> {
-    let seq = seq?.parse().ok()?;
-    let causes =
-        [(Reason::KeyConflict, Cause::Duplicate(seq)), (Reason::ConditionFailed, Cause::MayRepeat(seq))];
+pub(super) fn repetition<'m>(reason: &str, fact: impl Fn(&str) -> Option<&'m String>) -> Option<Cause> {
+    let seq = fact("seq")?.parse().ok()?;
+    let is_left_out = fact("may_repeat").is_some_and(|key| is_left_out_key(key));
+    let doubt = if is_left_out { Cause::LeftOut } else { Cause::MayRepeat(seq) };
+    let causes = [(Reason::KeyConflict, Cause::Duplicate(seq)), (Reason::ConditionFailed, doubt)];
     causes.into_iter().find(|(known, _)| known.as_str() == reason).map(|(_, cause)| cause)
 }
 

@@ -162,7 +162,10 @@ impl<'b> Sender<'b> {
             Ok(response) => {
                 for (slot, receipt) in open.into_iter().zip(response.receipts) {
                     let refused = receipt.refused.as_ref().filter(|_| receipt.seq == 0);
-                    match (refused.map(|it| repetition(&it.reason, it.metadata.get("seq"))), &slot.state) {
+                    match (
+                        refused.map(|it| repetition(&it.reason, |name| it.metadata.get(name))),
+                        &slot.state,
+                    ) {
                         (None, State::Drafted(draft)) => {
                             slot.state = State::Decided(Outcome::of_receipt(draft, receipt))
                         }
@@ -184,7 +187,7 @@ impl<'b> Sender<'b> {
                 let is_doubt = refusal.reason != Reason::ConditionFailed
                     || refusal.cause() == Some(refusal::Cause::MayRepeat);
                 let cause = match (
-                    repetition(refusal.reason.as_str(), refusal.metadata.get("seq")),
+                    repetition(refusal.reason.as_str(), |name| refusal.metadata.get(name)),
                     refusal.reason,
                 ) {
                     (Some(cause), _) if is_doubt => cause,

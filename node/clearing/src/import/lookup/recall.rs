@@ -13,7 +13,7 @@ use tercet_proto::v1::entry::Kind;
 use super::books::{Attempts, Books};
 use super::details::{Details, compare, has_references_and_amount_of, outcome_by};
 use super::legacy::{self, Earlier};
-use super::tombstones::{is_tombstone, left_out_key};
+use super::tombstones::is_tombstone;
 use crate::import::causes::Cause;
 use crate::import::draft::keys::{LAST_ATTEMPT, Stem, is_given, is_imported, rejected_row_key};
 use crate::import::read::columns::without_progress;
@@ -32,8 +32,6 @@ struct Places {
     refused: String,
     /// That of the NOTE which says that a row was rejected before an edit.
     rejected_row: Option<String>,
-    /// That of the NOTE which says that a salvage has left such a payment out.
-    left_out: Option<String>,
     /// Those of releases up to 0.5.0.
     old: Vec<String>,
 }
@@ -52,7 +50,6 @@ impl Places {
             undated: stems().filter(|_| it.part.is_table()).map(|stem| stem.undated().to_string()).collect(),
             refused: stem_of_sender.refused_for(order.sender.as_deref()),
             rejected_row: it.part.is_table().then(|| rejected_row_key(it)),
-            left_out: left_out_key(it).filter(|_| it.part.kind != MessageType::Pacs004),
             old: if it.part.kind == MessageType::Pacs004 {
                 Vec::new()
             } else {
@@ -68,7 +65,6 @@ impl Places {
             .chain(&self.old)
             .chain([&self.refused])
             .chain(&self.rejected_row)
-            .chain(&self.left_out)
     }
 }
 
@@ -161,8 +157,7 @@ fn decide<'a>(slot: &mut Slot<'a>, places: &Places, found: &Attempts) -> Option<
         return Some(State::Decided(Outcome { is_known: true, ..Cause::OtherSender.into() }));
     }
     let is_edited = slot.has_rejected_row && !it.is_confirmed();
-    let is_left_out = places.left_out.iter().any(|key| !found.of(key).is_empty()) && !it.is_confirmed();
-    let bar = bar.or(is_edited.then_some(Cause::ChangedRejection)).or(is_left_out.then_some(Cause::LeftOut));
+    let bar = bar.or(is_edited.then_some(Cause::ChangedRejection));
     bar.filter(|_| it.objection.is_none()).map(State::Barred)
 }
 

@@ -3,17 +3,14 @@
 //! Invariants: their bytes follow from the entry and its fate alone; import answers with one as with a rejection, and no flag lifts it.
 
 use serde::{Deserialize, Serialize};
-use tercet_ledger::payment::strongest_reference;
 use tercet_proto::canonical::EntryHasher;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 use crate::import::causes::Cause;
-use crate::import::draft::keys::{Key, is_given};
 use crate::import::draft::payload::asked_date;
 use crate::import::read::input::Instruction;
 use crate::import::verdict::Verdict;
-use crate::records::IMPORT_REJECTED;
 use crate::text::hex;
 
 /// The outcome of a hold that has timed out with nothing posted.
@@ -71,9 +68,8 @@ impl Tombstone {
     }
 }
 
-/// The NOTEs for an entry, on the open `date`. The first one has its key. A second one marks the references of a payment that is left
-/// out, because its bank may send it in another message, which has another key.
-pub fn tombstone_notes(entry: &v1::Entry, fate: Fate<'_>, date: &str) -> Vec<v1::Entry> {
+/// The NOTE for an entry, on the open `date`.
+pub fn tombstone_note(entry: &v1::Entry, fate: Fate<'_>, date: &str) -> v1::Entry {
     let (outcome, cause) = match fate {
         Fate::Refused(refusal) => {
             let stored = v1::StoredEntry { refused: Some(refusal.clone()), ..Default::default() };
@@ -92,32 +88,13 @@ pub fn tombstone_notes(entry: &v1::Entry, fate: Fate<'_>, date: &str) -> Vec<v1:
     };
     let asked = asked_date(entry).map(|date| date.to_string()).unwrap_or_default();
     let payload = Payload { tombstone, code: code.to_owned(), why: why.to_owned(), date: asked };
-    let note = |key, payload: Vec<u8>| v1::Entry {
-        key,
+    v1::Entry {
+        key: entry.key.clone(),
         kind: Kind::Note.into(),
         business_date: date.to_owned(),
-        payload: payload.into(),
+        payload: serde_json::to_vec(&payload).unwrap_or_default().into(),
         ..Default::default()
-    };
-    let is_marked =
-        matches!(fate, Fate::LeftOut) && matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Post);
-    let mark = ids.zip(credit).filter(|_| is_marked);
-    let mark =
-        mark.and_then(|(ids, credit)| mark_key(strongest_reference(ids), credit.amount, &credit.currency));
-    let first = note(entry.key.clone(), serde_json::to_vec(&payload).unwrap_or_default());
-    std::iter::once(first).chain(mark.map(|key| note(key, Vec::new()))).collect()
-}
-
-fn mark_key(reference: &str, amount: i64, currency: &str) -> Option<String> {
-    is_given(reference)
-        .then(|| format!("{IMPORT_REJECTED}.left.{}", Key::of(&[reference, &amount.to_string(), currency])))
-}
-
-/// The key of the NOTE which says that a payment with this one's strongest reference and amount was left out.
-pub(crate) fn left_out_key(it: &Instruction<'_>) -> Option<String> {
-    let reference = [it.uetr, it.tx_id, it.end_to_end_id].into_iter().find(|id| is_given(id))?;
-    let amount = it.amount?;
-    mark_key(reference, amount.minor_units, &amount.currency.code_text())
+    }
 }
 
 pub(crate) fn is_tombstone(stored: &v1::StoredEntry) -> bool {
@@ -142,12 +119,11 @@ mod tests {
         let entry = v1::Entry { key: "iso:0".into(), ..draft.entry.clone() };
         let refused = EntryResult::recorded(Refused::at(Reason::LimitExceeded, 0).with(5));
         let refusal = refused.and_then(EntryResult::to_proto).unwrap();
-        for (fate, code, mark) in
-            [(Fate::Refused(&refusal), "AM04", None), (Fate::LeftOut, "MS03", left_out_key(draft.it))]
-        {
-            let notes = tombstone_notes(&entry, fate, "2026-01-09");
-            assert_eq!(notes.get(1).map(|note| note.key.clone()), mark);
-            let stored = v1::StoredEntry { entry: notes.first().cloned(), ..Default::default() };
+        for (fate, code) in [(Fate::Refused(&refusal), "AM04"), (Fate::LeftOut, "MS03")] {
+            let stored = v1::StoredEntry {
+                entry: Some(tombstone_note(&entry, fate, "2026-01-09")),
+                ..Default::default()
+            };
             assert_eq!(stored_date(&stored), example().date);
             let answer = |message, payment| {
                 let it = example_instruction(MessageType::Pacs008, message, payment);

@@ -33,7 +33,7 @@ pub struct Adoptee {
     pub seq: u64,
     /// Its [`EntryView::content`].
     pub content: Vec<u8>,
-    /// That of the hold that it posts, or of the entry that it returns. Empty: none.
+    /// That of the hold that it posts, or of the entry that it returns. Of a [mark](crate::left_out): its payload. Empty: none.
     pub target: Vec<u8>,
     /// The name of a return of a POST.
     pub held_name: Option<Name>,

@@ -104,6 +104,10 @@ impl Ledger {
         if batch.after == through && !journal.has_all_rules() {
             for Adoptee { seq, content, target, held_name } in &batch.entries {
                 let entry = EntryView::of_content(content)?;
+                if crate::left_out::is_mark(&entry) {
+                    claims::left_out::claim_left_out(journal, &mut self.keys, *seq, target)?;
+                    continue;
+                }
                 let target = (!target.is_empty()).then(|| EntryView::of_content(target)).transpose()?;
                 if entry.kind() != Kind::Hold || journal.holds.get(*seq).is_some() {
                     adopt(journal, &mut self.keys, *seq, &entry, target.as_ref(), *held_name)?;

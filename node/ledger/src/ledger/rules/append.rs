@@ -316,6 +316,9 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 if !result.is_booked() {
                     self.refused.push((self.seq, result));
                 }
+                if crate::left_out::is_mark(entry) {
+                    self.take_mark(entry)?;
+                }
                 self.outcomes.push(EntryOutcome::New {
                     seq: self.seq,
                     content_hash,
@@ -375,6 +378,15 @@ impl<'a, 'p> Attempt<'a, 'p> {
             Some(Obstacle::Unwitnessed) => self.declined = Some(Declined::Unwitnessed),
         }
         Ok(true)
+    }
+
+    /// The mark of a journal whose conversion has not begun is adopted later.
+    #[cold]
+    fn take_mark(&mut self, mark: &EntryView<'p>) -> Result<(), LedgerError> {
+        if self.journal.has_all_rules() || self.journal.adoption().is_some() {
+            claims::left_out::claim_left_out(self.journal, self.keys, self.seq, mark.payload())?;
+        }
+        Ok(())
     }
 
     /// The entry adds nothing to the journal.

@@ -54,6 +54,12 @@ pub(crate) fn content(facts: Facts, is_hold: bool, previous: Option<u16>) -> [u8
     content
 }
 
+/// The same record for an entry that is left out. It counts for good, also if that is a hold.
+pub(super) fn as_left_out([facts @ .., low, high]: [u8; CONTENT_BYTES]) -> [u8; CONTENT_BYTES] {
+    let facts = Facts { is_left_out: true, ..Facts::from_bytes(facts) };
+    content(facts, false, u16::from_le_bytes([low, high]).checked_sub(1))
+}
+
 impl Claimant {
     fn from_record(record: KeyRecord, generation: u16) -> Self {
         let ([facts @ .., low, high], seq) = (record.content, record.seq());
@@ -163,7 +169,7 @@ impl Ledger {
             let length = chain.end(journal, &self.keys)?.length;
             let mut next = chain.below(journal, &self.keys, length)?;
             while let Some(claimant) = next {
-                seqs.insert(claimant.seq);
+                seqs.extend((!claimant.facts.is_left_out).then_some(claimant.seq));
                 next = chain.before(journal, &self.keys, &claimant)?;
             }
         }

@@ -5,6 +5,7 @@
 //! unless its request lists them; a claim of `references.rs` still counts.
 
 mod banks;
+pub(crate) mod left_out;
 mod names;
 
 use std::collections::{BTreeMap, BTreeSet};

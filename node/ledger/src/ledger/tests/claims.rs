@@ -12,6 +12,7 @@ use super::clearing_rules::send;
 use super::conversion::{convert, declare};
 use super::production::{BOOKED, House, RULES, account, floor, pay, play, production, status};
 use super::support::request;
+use crate::left_out::mark;
 use crate::records::fee_marking;
 
 const DUPLICATE: Option<Reason> = Some(Reason::KeyConflict);
@@ -47,15 +48,18 @@ fn held(words: &str) -> Entry {
     Entry { kind: Kind::Hold.into(), ..paid(words) }
 }
 
-fn linked(house: &mut House, relation: Relation, target: &Entry, words: &str) -> Option<Reason> {
+fn linking(relation: Relation, target: &Entry, words: &str) -> Entry {
     let content_hash = EntryHasher::of(target).unwrap().content_hash().to_vec().into();
     let link = Some(Box::new(Link { relation: relation.into(), key: target.key.clone(), content_hash }));
-    let entry = match relation {
+    match relation {
         Relation::Posts => Entry { kind: Kind::Post.into(), link, ..paid(words) },
         Relation::Voids => Entry { kind: Kind::Void.into(), link, postings: Vec::new(), ..paid(words) },
         _ => Entry { kind: Kind::Reversal.into(), link, ..paid(words) },
-    };
-    send(&mut house.replica, &request("j", vec![entry]), Some(target))
+    }
+}
+
+fn linked(house: &mut House, relation: Relation, target: &Entry, words: &str) -> Option<Reason> {
+    send(&mut house.replica, &request("j", vec![linking(relation, target, words)]), Some(target))
 }
 
 fn each(house: &mut House, steps: &[(&str, Option<Reason>)]) {
@@ -259,5 +263,36 @@ fn what_a_bank_has_paid_is_not_paid_again_once_it_is_an_alias_of_another() {
         let alias = AccountRule { participant, role, status: Status::Frozen.into(), ..Default::default() };
         assert_eq!(house.append(account("alias:D", alias)), BOOKED);
         each(house, &[("x C A 5 U1", DUPLICATE), ("x C A 6 T1", DUPLICATE), ("x A C 11 T2", DUPLICATE)]);
+    });
+}
+
+#[test]
+fn what_a_recovery_has_left_out_is_in_doubt_and_never_a_duplicate() {
+    story(|house| {
+        let (payment, hold) = (paid("payment A C 90 U9"), held("hold A C 8 T3 U3"));
+        house.expect([(payment.clone(), BOOKED), (hold.clone(), BOOKED)]);
+        for (entry, related) in [
+            (paid("left A C 5 T1 U1"), None),
+            (held("left-hold A C 6 T2"), None),
+            (linking(Relation::Posts, &hold, "left-post A C 7"), Some(hold.clone())),
+            (paid("tercet-part:left A C 1 T4"), Some(paid("tercet-part:left A C 10 T4"))),
+            (linking(Relation::Returns, &payment, "left-return C A 4 I1"), Some(payment.clone())),
+        ] {
+            assert_eq!(house.append(mark(&entry, related.as_slice(), &entry.business_date).unwrap()), BOOKED);
+        }
+        assert_eq!(linked(house, Relation::Voids, &hold, "void A C 8"), BOOKED);
+        for words in ["x A D 1 U1", "x A C 5 T1", "x A C 6 T2", "x A D 1 U3", "x A C 7 T3", "x A C 10 T4"] {
+            assert_eq!(house.append(paid(words)), DOUBT, "{words}");
+        }
+        let returns =
+            ["x C A 3 I1", "x C A 4 I2"].map(|words| linked(house, Relation::Returns, &payment, words));
+        assert_eq!(returns, [DOUBT, BOOKED]);
+        let uetr = "7e2ce700-0000-4000-8000-000000000001";
+        assert!(house.replica.ledger.users_of_uetr("j", uetr).unwrap().is_empty());
+        assert_eq!(
+            house.send(&AppendRequest { not_repeated: true, ..together(&["meant A C 5 T1 U1"]) }),
+            BOOKED
+        );
+        each(house, &[("y A C 5 T1 U1", DUPLICATE), ("other A C 6 T1", BOOKED)]);
     });
 }

@@ -242,7 +242,7 @@ fn adopt(house: &mut House, [after, through]: [u64; 2], entries: &[(u64, &Entry)
         Adoptee {
             seq,
             content: EntryView::parse(&bytes).unwrap().0.content(),
-            target: Vec::new(),
+            target: entry.payload.to_vec(),
             held_name: None,
         }
     };
@@ -262,18 +262,26 @@ fn entries_from_before_the_conversion_are_not_paid_again() {
     let hold = |id| Entry { kind: Kind::Hold.into(), ..by_id(id, id) };
     play(WITHOUT_FLAGS, |house| {
         let [old, posted, voided] = [by_id("old", "old"), hold("posted"), hold("voided")];
-        house.expect([&old, &posted, &voided, &by_id("", "skipped")].map(|it| (it.clone(), BOOKED)));
+        let left_out = |id| crate::left_out::mark(&by_id(id, id), &[], &old.business_date).unwrap();
+        house.expect(
+            [&left_out("left"), &old, &posted, &voided, &by_id("", "skipped")].map(|it| (it.clone(), BOOKED)),
+        );
         let until = house.replica.ledger.journal("j").unwrap().head().seq;
         assert_eq!(adopt(house, [0, 0], &[]), Some(Adoption { through: 0, until }));
         // The old rules hold until the amendment.
-        house.expect([(by_id("", "new"), BOOKED), (by_id("", "new"), BOOKED)]);
+        house.expect([
+            (by_id("", "new"), BOOKED),
+            (by_id("", "new"), BOOKED),
+            (left_out("left-later"), BOOKED),
+        ]);
         assert_eq!(link(&mut house.replica, Relation::Posts, &posted, ""), BOOKED);
         assert_eq!(link(&mut house.replica, Relation::Voids, &voided, ""), BOOKED);
-        let entries = [(until - 3, &old), (until - 1, &voided)];
+        let entries = [(until - 4, &left_out("left")), (until - 3, &old), (until - 1, &voided)];
         assert_eq!(adopt(house, [0, until - 1], &entries), Some(Adoption { through: until - 1, until }));
         let stale = adopt(house, [0, until], &[(until, &by_id("k", "skipped"))]);
         assert_eq!(stale, Some(Adoption { through: until - 1, until }));
         house.expect([(convert(&[]), BOOKED), (by_id("", "skipped"), BOOKED), (by_id("", "voided"), BOOKED)]);
         house.expect(["old", "new", "posted"].map(|id| (by_id("", id), Some(Reason::KeyConflict))));
+        house.expect(["left", "left-later"].map(|id| (by_id("", id), Some(Reason::ConditionFailed))));
     });
 }

@@ -1,9 +1,9 @@
-//! Judges the NOTEs that keep something from being booked: the rejections of import, and tombstones.
+//! Judges the NOTEs that keep something from being booked: the rejections of import, tombstones, and the marks of what is left out.
 //!
 //! Invariant: such a NOTE in the journal counts as a recorded refusal, and never as its transaction.
 
 use tercet_clearing::import::Tombstone;
-use tercet_ledger::records::{IMPORT_REJECTED, is_reserved_key};
+use tercet_ledger::records::{IMPORT_REJECTED, is_left_out_key, is_reserved_key};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
@@ -18,6 +18,7 @@ pub(in crate::salvage) fn is_rejection(entry: &v1::Entry) -> bool {
     entry.kind() == Kind::Note
         && (is_imported(&entry.key)
             || entry.key.starts_with(IMPORT_REJECTED)
+            || is_left_out_key(&entry.key)
             || Tombstone::read(entry).is_some())
 }
 

@@ -1,6 +1,6 @@
 //! The verdicts on entries that the two histories have treated differently.
 
-use tercet_clearing::import::{Fate, tombstone_notes};
+use tercet_clearing::import::{Fate, tombstone_note};
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
@@ -361,7 +361,7 @@ fn action_on(mut old: Old, own: Option<v1::StoredEntry>, decisions: &Decisions) 
 fn what_must_not_be_booked_uses_up_its_key_and_only_its_name_takes_that_back() {
     let entry = pay("p", "M", 5);
     let (paid, denied) = (booked(entry.clone()), refused(entry.clone()));
-    let tombstone = |fate| booked(tombstone_notes(&entry, fate, TODAY).remove(0));
+    let tombstone = |fate| booked(tombstone_note(&entry, fate, TODAY));
     let (left, barred) =
         (tombstone(Fate::LeftOut), tombstone(Fate::Refused(denied.refused.as_ref().unwrap())));
     let leave = |name: &str| Decisions {

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use tercet_ledger::conversion::habits::{Example, Habits};
+use tercet_ledger::left_out::is_mark;
 use tercet_ledger::payment::is_given;
 use tercet_proto::canonical::EntryView;
 use tercet_proto::refusal::{Cause, Refusal};
@@ -23,7 +24,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// It looks at no more entries than this.
 const BATCH_SEQS: u64 = 65_536;
 
-/// Passes the booked entries to `take` until that returns false. Those that were looked at are removed from `ranges`.
+/// Passes the booked entries, and all marks of left-out ones, to `take` until that returns false. Those that were looked at are removed from `ranges`.
 fn each_booked(
     group: &Group,
     journal: &str,
@@ -31,7 +32,8 @@ fn each_booked(
     mut take: impl FnMut(&Unhashed<'_>) -> bool,
 ) -> Result<(), Refusal> {
     loop {
-        let read = Cursor::new(group, journal).each_of(ranges, |it| !it.result.is_booked() || take(it));
+        let read = Cursor::new(group, journal)
+            .each_of(ranges, |it| !(it.result.is_booked() || is_mark(&it.entry)) || take(it));
         let (Err(refusal), Some(range)) = (&read, ranges.front_mut()) else { return read };
         let mark = cursor::mark(group, journal, *range.start())?;
         if refusal.cause() != Some(Cause::RecordDamaged) || !group.is_in_hole(mark.log_index) {
@@ -73,12 +75,14 @@ fn held_name([entry, post, hold]: [&[u8]; 3]) -> Option<tercet_ledger::payment::
     HeldReturn::new(0, &id, post?, &hold?).name
 }
 
-/// The next batch behind the seq `after`, up to `until` at most. Before `first_recent`, it has only open holds.
+/// The next batch behind the seq `after`, up to `until` at most. Before `first_recent`, it has only open holds. Nodes of earlier
+/// releases let anybody use the key of a mark, so none counts whose author `is_writer`.
 pub(super) fn batch(
     group: &Group,
     journal: &str,
     after: u64,
     [first_recent, until]: [u64; 2],
+    is_writer: &dyn Fn(&str) -> bool,
 ) -> Result<AdoptionBatch, Refusal> {
     let (mut ranges, end) = if after + 1 < first_recent {
         let ledger = group.state().ledger();
@@ -93,7 +97,7 @@ pub(super) fn batch(
     let is_open =
         |seq| group.state().ledger().journal(journal).is_some_and(|it| it.has_holds_among(seq..=seq));
     let mut entries = Vec::new();
-    each_booked(group, journal, &mut ranges, |&Unhashed { seq, entry, .. }| {
+    each_booked(group, journal, &mut ranges, |&Unhashed { seq, entry, author, .. }| {
         let has_references = entry.references().next().is_some();
         let may_claim = match entry.kind() {
             Kind::Payment => has_references,
@@ -102,6 +106,13 @@ pub(super) fn batch(
         };
         if may_claim {
             entries.push(Adoptee { seq, content: entry.content(), target: Vec::new(), held_name: None });
+        } else if is_mark(&entry) && !is_writer(author) {
+            entries.push(Adoptee {
+                seq,
+                content: entry.content(),
+                target: entry.payload().to_vec(),
+                held_name: None,
+            });
         }
         entries.len() < BATCH_ENTRIES
     })?;
