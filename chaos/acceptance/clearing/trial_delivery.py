@@ -160,8 +160,10 @@ def takeover(cluster, dir):
     for _ in range(2):
         j.tercet("deliver", "--out", "hasty", "--local", "--class", "city", "--void-from", fork)
         j.check(hasty)
-    assert "--class city" in j.deliver(*anyway("open-recovery"), code=6) and j.banks.accounts() == kept
-    j.deliver("--class", "city")
+    assert "--last-file" in j.deliver(*anyway("open-recovery"), code=3), "it may be an older copy of the outbox"
+    asked = ["--last-file", last_files(j.banks)]
+    assert "--class city" in j.deliver(*asked, code=6) and j.banks.accounts() == kept
+    j.deliver(*asked, "--class", "city")
     j.check()
 
 

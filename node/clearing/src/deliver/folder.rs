@@ -34,8 +34,6 @@ const STATE: &str = "state.json";
 const MARKS: &str = "chain";
 /// The same for the journal's plans that were followed, by number.
 const PLANS: &str = "plans";
-/// Exists once another outbox is known to deliver the journal.
-const SHARED: &str = "shared";
 /// Exists if the first run had `--local`.
 const COPY: &str = "local";
 /// Exists if it was confirmed while the journal had no plan.
@@ -253,14 +251,6 @@ impl Outbox for Folder {
     fn has_followed(&self, number: u64, mark: Mark) -> Result<bool, Failure> {
         self.plans()?
             .map_or(Ok(false), |file| has_mark(&file, number, &mark).map_err(at(&self.own.join(PLANS))))
-    }
-
-    fn knows_of_others(&self) -> bool {
-        self.own.join(SHARED).exists()
-    }
-
-    fn note_others(&self) -> Result<(), Failure> {
-        self.put_flag(SHARED)
     }
 
     fn is_copy(&self) -> bool {

@@ -24,8 +24,7 @@ use crate::text::{counted, printable};
 
 /// So many banks are named in a message.
 const BANKS_SHOWN: usize = 20;
-const DOUBT: &str =
-    "a restore, or a takeover after --class city, may have lost the record of the last deliveries";
+const DOUBT: &str = "a takeover or a restore may have lost the record of the last deliveries";
 
 /// Where an outbox stands among the plans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,12 +202,12 @@ impl Run<'_> {
         self.void_of_losses(self.outbox()?.progress(), lost).await
     }
 
-    /// Whether the journal may have lost its last plans. An outbox that knows of others then needs the banks' numbers. After a restore
-    /// each one does, because another may have gone on from where it stopped.
+    /// Whether the journal may have lost its last plans. Only the banks can tell then, because this outbox may be an older copy, and another
+    /// may have gone on from where it stopped.
     fn may_lack_plans(&self, plans: &Plans<'_>, known: &Progress) -> Result<bool, Failure> {
-        let is_unsure = self.latest.as_ref().is_some_and(|latest| plans.may_lack_plans_after(latest));
-        let is_restored = self.latest.as_ref().is_some_and(|latest| plans.was_restored_after(latest));
-        if is_restored || is_unsure && self.outbox()?.knows_of_others() {
+        let is_unsure = self.latest.as_ref().is_some_and(|latest| plans.may_lack_plans_after(latest))
+            || self.outbox()?.last_plan()? > self.latest.as_ref().map_or(0, |latest| latest.number);
+        if is_unsure {
             self.demand_last_files(known, DOUBT)?;
         }
         Ok(is_unsure)
@@ -247,7 +246,6 @@ impl Run<'_> {
             None => self.void_of_losses(&known, None).await?,
         };
         if is_unsure && void.is_none() {
-            self.demand_last_files(&known, DOUBT)?;
             return Ok(Some(Plan::of_position(&known)));
         }
         Ok(void)
@@ -289,9 +287,6 @@ impl Run<'_> {
         self.ensure_begun(plans)?;
         let (position, before) =
             (self.position(plans).await?, self.latest.as_ref().map_or(0, |latest| latest.number));
-        if !matches!(position, Position::Ahead(_)) && position != Position::At(before) {
-            self.outbox()?.note_others()?;
-        }
         let decided = self.decide(plans, position).await?;
         if position == Position::At(0) && self.latest.is_none() {
             self.outbox()?.note_first()?;

@@ -21,11 +21,6 @@ pub(super) trait Outbox: Send + Sync {
     /// Whether it has followed this very plan.
     fn has_followed(&self, number: u64, mark: Mark) -> Result<bool, Failure>;
 
-    /// Whether it has ever met a plan that it had not made itself.
-    fn knows_of_others(&self) -> bool;
-
-    fn note_others(&self) -> Result<(), Failure>;
-
     /// Whether it was begun as a copy that no bank collects. Earlier releases have not noted that.
     fn is_copy(&self) -> bool;
 

@@ -99,14 +99,12 @@ impl Plans<'_> {
         }
     }
 
-    /// Whether the journal was restored, and has recorded no plan since.
-    pub(super) fn was_restored_after(&self, latest: &Recorded) -> bool {
-        self.facts.restored_seq.is_some_and(|kept| latest.stored.seq <= kept)
-    }
-
-    /// Whether a takeover or a restore may have lost plans that followed this one, and whose files the banks have.
+    /// Whether a takeover or a restore may have lost plans that followed this one, and whose files the banks have. In a journal of class
+    /// city, the first plan with `--class city` may be among them.
     pub(super) fn may_lack_plans_after(&self, latest: &Recorded) -> bool {
-        self.was_restored_after(latest) || latest.plan.is_city && latest.plan.epoch != self.facts.epoch
+        let is_city = latest.plan.is_city || self.journal.default_class() == DurabilityClass::City;
+        self.facts.restored_seq.is_some_and(|kept| latest.stored.seq <= kept)
+            || is_city && latest.plan.epoch != self.facts.epoch
     }
 
     async fn class(&self) -> Result<DurabilityClass, ClientError> {
