@@ -26,6 +26,8 @@ const SALVAGE: &str = "what is missing may be on the lost nodes' disks, and in t
 const ACCESS: &str = "the survivors may lack the current access table, and then a key that it denies works again. Get that table from a \
                       security-admin, who runs `tercet access apply FILE` with it right after the takeover";
 
+const WAITS: &str = "import, delivery and the ends of sessions wait until the old logs are salvaged";
+
 /// Arguments of `tercet takeover`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("step").required(true).args(["plan", "confirm", "resume", "abort", "destroyed"])), after_help = "\
@@ -121,11 +123,21 @@ pub(crate) async fn takeover(args: TakeoverArgs) -> Result<(), Failure> {
         }
         failure
     })?;
+    // The plan's hash does not cover its line about clearing, which a survivor's restart changes.
+    let waits = client.recovery().await.ok().map(|recovery| {
+        let is_open = |history: &&v1::AbandonedHistory| history.state() == v1::abandoned_history::State::Open;
+        recovery.histories.iter().filter(is_open).any(|history| history.presumed_by.is_empty())
+    });
     print(&if args.json {
-        json!({ "epoch": done.epoch, "record": hex(&done.record) }).to_string()
+        json!({ "epoch": done.epoch, "record": hex(&done.record), "clearing_waits": waits }).to_string()
     } else if args.destroyed.is_empty() {
+        let clearing = match waits {
+            Some(true) => WAITS,
+            Some(false) => "it goes on at once",
+            None => "`tercet recovery status` says whether it goes on",
+        };
         format!(
-            "epoch {} has begun, and the node takes appends; each receipt says which zones hold its entry",
+            "epoch {} has begun, and the node takes appends; each receipt says which zones hold its entry\nclearing: {clearing}",
             done.epoch
         )
     } else {
@@ -224,7 +236,6 @@ fn missing(group: &v1::TakeoverGroup, plan: &v1::TakeoverPlan) -> String {
 
 /// Whether clearing goes on after the takeover.
 fn clearing(plan: &v1::TakeoverPlan) -> String {
-    const WAITS: &str = "import, delivery and the ends of sessions wait until the old logs are salvaged";
     if plan.nothing_missing {
         "nothing is missing if the premises hold, so it goes on at once. Whoever confirms or approves this plan states that they hold".into()
     } else if plan.city_journals.is_empty() {
