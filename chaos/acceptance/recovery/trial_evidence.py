@@ -377,7 +377,9 @@ def earlier_release(clerk):
     pay(clerk, "lost")
     clerk.lose_the_city()
     close_by_names(clerk)
-    assert clerk.ask("recovery", "status", "--dir", "none").stdout.startswith("FINISHED as stated")
+    (clerk.dir / "salvage").rename(clerk.dir / "aside")
+    assert clerk.ask("recovery", "status").stdout.startswith("FINISHED as stated")
+    (clerk.dir / "aside").rename(clerk.dir / "salvage")
     assert "hold 10 entries" in clerk.status()["summary"]
     assert_finishes(clerk, 10, is_proven=True)
 

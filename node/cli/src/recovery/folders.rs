@@ -1,12 +1,21 @@
 //! Finds the data directories in a folder, at any depth and behind symbolic links.
 //!
-//! Invariants: each directory is found once; whatever cannot be searched is named, because it may hold one.
+//! Invariants: each directory is found once; whatever cannot be searched is named, because it may hold one. So is an archive or an image.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::{self, Display};
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+
+/// The folder that is searched unless another is named. It alone may be missing or empty.
+pub(super) const DEFAULT_FOLDER: &str = "salvage";
+/// The extensions of archives and disk images. A bare `.gz` is not among them, because each disk has such files in /var/log.
+const PACKED: [&str; 20] = [
+    "tar", "tgz", "tbz", "tbz2", "txz", "tzst", "zip", "7z", "rar", "cpio", "squashfs", "img", "iso", "raw",
+    "dd", "qcow2", "vmdk", "vdi", "vhd", "vhdx",
+];
 
 /// Something among the sources that no salvage can read.
 #[derive(Debug)]
@@ -36,17 +45,26 @@ pub(super) struct Found {
     pub(super) unread: Vec<Unread>,
 }
 
-/// A folder that does not exist holds nothing.
+/// Searches a folder that somebody has given as a source.
 pub(super) fn search(folder: &Path) -> Found {
     let mut found = Found::default();
-    if folder.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+    let is_default = folder == Path::new(DEFAULT_FOLDER);
+    if is_default && folder.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return found;
     }
     // Hidden paths come last, so a directory that has another path is found by that.
     let mut waiting = BTreeSet::from([(false, folder.to_path_buf())]);
     let mut visited = HashSet::new();
     while let Some((is_hidden, path)) = waiting.pop_first() {
-        match enter(&path, &mut visited) {
+        let is_on_top = path == folder || path.parent() == Some(folder);
+        match enter(&path, &mut visited, path == folder) {
+            Ok(None) if found.dirs.iter().any(|dir| path.starts_with(dir)) => {}
+            Ok(None) if is_packed(&path) || is_on_top && !is_hidden && is_binary(&path) => {
+                found.unread.push(Unread::new(
+                    &path,
+                    "it may be an archive or a disk image: unpack or mount it, and move it away",
+                ));
+            }
             Ok(None) => {}
             Ok(Some(_)) if is_hidden && is_data_dir(&path) => {
                 found.unread.push(Unread::new(&path, "its path is hidden, as that of an unfinished copy is"));
@@ -58,6 +76,9 @@ pub(super) fn search(folder: &Path) -> Found {
             Err(error) => found.unread.push(Unread::new(&path, format!("it cannot be searched: {error}"))),
         }
     }
+    if !is_default && found.dirs.is_empty() && found.unread.is_empty() {
+        found.unread.push(Unread::new(folder, "it holds no data directory"));
+    }
     found
 }
 
@@ -66,8 +87,8 @@ pub(super) fn data_dirs_in(folder: &Path) -> Vec<PathBuf> {
     search(folder).dirs.into_iter().filter(|dir| dir != folder).collect()
 }
 
-/// The entries of a folder that may be folders. None: it is no folder, or has been entered by another path.
-fn enter(path: &Path, visited: &mut HashSet<(u64, u64)>) -> io::Result<Option<Vec<PathBuf>>> {
+/// The entries of a folder that may be folders or packed ones, or else `all`. None: it is no folder, or has been entered by another path.
+fn enter(path: &Path, visited: &mut HashSet<(u64, u64)>, all: bool) -> io::Result<Option<Vec<PathBuf>>> {
     let metadata = path.metadata()?;
     if !metadata.is_dir() || !visited.insert((metadata.dev(), metadata.ino())) {
         return Ok(None);
@@ -77,11 +98,30 @@ fn enter(path: &Path, visited: &mut HashSet<(u64, u64)>) -> io::Result<Option<Ve
     let mut within = Vec::new();
     for entry in path.read_dir()? {
         let entry = entry?;
-        if !entry.file_type()?.is_file() {
+        if all || !entry.file_type()?.is_file() || has_packed_name(&entry.path()) {
             within.push(entry.path());
         }
     }
     Ok(Some(within))
+}
+
+/// Any extension counts, as in `a1.tar.gz.gpg` or `a1.zip.001`.
+fn has_packed_name(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    name.split('.').skip(1).any(|extension| PACKED.contains(&extension))
+}
+
+fn is_packed(path: &Path) -> bool {
+    has_packed_name(path) && !path.is_dir()
+}
+
+/// Whether it is a disk, or a file that is no text or cannot be read.
+fn is_binary(path: &Path) -> bool {
+    let mut head = Vec::new();
+    path.metadata().is_ok_and(|metadata| metadata.file_type().is_block_device())
+        || path.is_file()
+            && (File::open(path).and_then(|file| file.take(4_096).read_to_end(&mut head)).is_err()
+                || head.contains(&0))
 }
 
 fn has_hidden_name(path: &Path) -> bool {
@@ -113,10 +153,15 @@ mod tests {
             "salvage/disk/var/lib/tercet/old/b1/log/00000001.seg",
             "salvage/.partial/c1/NODE",
             "elsewhere/b2/NODE",
+            "salvage/a1/own.tar",
+            "salvage/disk/var/log/messages.1.gz",
+            "salvage/disk/home/b2.TAR.gz.gpg",
+            "salvage/notes.txt",
         ] {
             fs::create_dir_all(at(file).parent().expect("a folder")).expect("made");
             fs::write(at(file), "").expect("written");
         }
+        fs::write(at("salvage/sdb"), [0; 8]).expect("written");
         for (link, target) in
             [("linked", "elsewhere"), ("loop", "salvage"), (".again", "salvage/a1"), ("unmounted", "gone")]
         {
@@ -127,8 +172,11 @@ mod tests {
         assert_eq!(dirs, ["a1", "a1/a2", "disk/var/lib/tercet/old/b1", "linked/b2"].map(within));
         assert_eq!(
             Vec::from_iter(unread.into_iter().map(|one| one.path)),
-            ["unmounted", ".partial/c1"].map(within)
+            ["disk/home/b2.TAR.gz.gpg", "sdb", "unmounted", ".partial/c1"].map(within)
         );
-        assert!(search(&at("gone")).unread.is_empty());
+        for named in ["gone", "salvage/sdb", "salvage/notes.txt", "salvage/disk/var/log"].map(at) {
+            assert_eq!(Vec::from_iter(search(&named).unread.into_iter().map(|one| one.path)), [named]);
+        }
+        assert!(search(Path::new(DEFAULT_FOLDER)).unread.is_empty());
     }
 }

@@ -73,7 +73,7 @@ recorded ends prove it, or whose statement it rests on.";
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
     /// A folder with old data directories; may be given several times
-    #[arg(long = "dir", value_name = "FOLDER", default_value = "salvage")]
+    #[arg(long = "dir", value_name = "FOLDER", default_value = super::folders::DEFAULT_FOLDER)]
     dirs: Vec<PathBuf>,
     /// The cluster's backup; may be given several times
     #[arg(long, value_name = "URL")]

@@ -45,7 +45,7 @@ use crate::common::output::{counted, notice, printable};
 use crate::recovery::abandoned::{login_name, parse_reason};
 use crate::recovery::certificate::record_in;
 use crate::recovery::ends::unread_in;
-use crate::recovery::folders::{Unread, data_dirs_in, search};
+use crate::recovery::folders::{Found, Unread, data_dirs_in, search};
 
 /// Arguments of `tercet salvage`.
 #[derive(Debug, Args)]
@@ -155,8 +155,11 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     let (backed_up, mut uncompared) = given.offer(&all, &mut salvage).await?;
     let mut unread = unread_in(&args.dirs, &keys, &all, &client).await?;
     if args.book {
-        let empty = args.dirs.iter().filter(|dir| search(dir).dirs.is_empty());
-        unread.extend(empty.map(|dir| Unread::new(dir, "it holds no data directory")));
+        // Here the default folder is named, too.
+        let is_empty = |dir: &&PathBuf| matches!(search(dir), Found { dirs, unread } if dirs.is_empty() && unread.is_empty());
+        unread.extend(
+            args.dirs.iter().filter(is_empty).map(|dir| Unread::new(dir, "it holds no data directory")),
+        );
         uncompared.extend(unread.iter().map(ToString::to_string));
     } else {
         unread.iter().for_each(|one| notice(&printable(&format!("NOT READ: {one}"))));

@@ -205,7 +205,7 @@ fn not_readable(unread: &[Unread]) -> Option<Stage> {
     let count = counted(unread.len() as u64, "source is", "sources are");
     let named = Vec::from_iter(unread.iter().take(UNREAD_NAMED).map(ToString::to_string)).join("; ");
     let summary = format!("{count} not read, and may hold entries that the cluster lacks: {named}");
-    let why = "Make it readable, or copy it again. Move it out of the folder only if that cannot be done, or if it is not this cluster's.";
+    let why = "Correct its name, make it readable, or copy it again. Move it out of the folder only if that cannot be done, or if it is not this cluster's.";
     let command = format!("mv {} ANOTHER-FOLDER", word(&first.path.to_string_lossy()));
     Some(Stage {
         name: "unread",
