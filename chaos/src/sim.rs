@@ -31,6 +31,7 @@ pub mod epochs;
 pub mod fault;
 pub mod faults;
 mod folder;
+mod gateway;
 pub mod geo;
 mod house;
 pub mod invariants;
@@ -56,6 +57,7 @@ pub mod standing;
 pub mod takeover;
 mod together;
 pub mod trace;
+mod transfer;
 mod variation;
 mod walk;
 

@@ -15,7 +15,7 @@
 //! Invariant: the oracle sees only files, receipts and balances, and takes its rules from the manual, not from clearing's code.
 
 mod banks;
-mod central_bank;
+pub(super) mod central_bank;
 pub(super) mod connection;
 mod delivering;
 mod holding;

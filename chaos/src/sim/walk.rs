@@ -2,7 +2,6 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `transfer` | what a bank means, and how it writes that in a file or an entry |
 //! | `banks`, `returns` | what banks send: new and recurring payments, repetitions, covers and returns |
 //! | `channels` | their inboxes and programs |
 //! | `operator` | the timer, confirmations, changes of accounts, delivery and settlement |
@@ -16,7 +15,6 @@ mod channels;
 mod operator;
 mod oracle;
 mod returns;
-mod transfer;
 
 use std::path::Path;
 

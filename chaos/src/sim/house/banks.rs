@@ -2,17 +2,13 @@
 //!
 //! Invariants: every true payment is accepted; each is credited once, by its payee.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use tercet_iso20022::read::read_xml;
-
 use super::script::{BANKS, Payment, alias_of};
-use super::{files_in, typed};
+use super::typed;
 use crate::sim::cluster::Unmet;
-
-/// The payee, the UETR, the currency and the amount.
-type Credit = (String, String, String, i64);
+use crate::sim::gateway::{Credit, Gateway};
 
 #[derive(Default)]
 pub(super) struct Banks {
@@ -65,68 +61,6 @@ pub(super) fn message(payment: &Payment, date: &str) -> String {
     )
 }
 
-/// A bank's gateway. It takes files in the order of their numbers, and drops a number or a MsgId that it has had.
-#[derive(Default)]
-struct Gateway {
-    last_file: u64,
-    /// The names and texts of the files that have come before their turn.
-    early: BTreeMap<u64, (String, String)>,
-    message_ids: BTreeSet<String>,
-    /// Each with the seq that its file names.
-    credits: Vec<(u64, Credit)>,
-}
-
-impl Gateway {
-    /// None: the file cannot be read.
-    fn read(&mut self, bank: &str, name: &str, text: String) -> Option<()> {
-        if name.contains("pacs") {
-            let messages = read_xml(text.clone().into_bytes()).ok()?;
-            let seqs = text.split("<ClrSysRef>").skip(1).map(|rest| rest.split('<').next()?.parse().ok());
-            let new = messages.iter().filter(|message| self.message_ids.insert(message.id().to_owned()));
-            for (one, seq) in new.flat_map(|message| message.transactions()).zip(seqs) {
-                self.credits.push((
-                    seq?,
-                    (bank.to_owned(), one.uetr.to_owned(), one.currency.to_owned(), one.amount?.minor_units),
-                ));
-            }
-            return Some(());
-        }
-        let mut rows =
-            text.trim_start_matches('\u{feff}').lines().map(|line| line.split(',').collect::<Vec<_>>());
-        let header = rows.next()?;
-        for row in rows {
-            let cell = |name| Some((*row.get(header.iter().position(|column| *column == name)?)?).to_owned());
-            let seq = cell("seq")?.parse().ok()?;
-            if name.ends_with("credits.csv") {
-                self.credits.push((
-                    seq,
-                    (
-                        bank.to_owned(),
-                        cell("uetr")?,
-                        cell("currency")?,
-                        cell("amount")?.replace('.', "").parse().ok()?,
-                    ),
-                ));
-            } else if cell("status").is_some_and(|status| status == "VOID") {
-                self.credits.retain(|(credited, _)| *credited < seq);
-            }
-        }
-        Some(())
-    }
-
-    fn take(&mut self, bank: &str, name: String, path: &Path) -> Option<()> {
-        let number = name.get(..8)?.parse().ok()?;
-        if number > self.last_file {
-            self.early.entry(number).or_insert((name, std::fs::read_to_string(path).ok()?));
-        }
-        while let Some((name, text)) = self.early.remove(&(self.last_file + 1)) {
-            self.read(bank, &name, text)?;
-            self.last_file += 1;
-        }
-        std::fs::remove_file(path).ok()
-    }
-}
-
 impl Banks {
     /// Notes a channel's answer: the key of the payment's entry, or why it is refused.
     pub(super) fn hear(&mut self, payment: &Payment, answer: Result<String, String>) {
@@ -162,24 +96,17 @@ impl Banks {
 
     /// Each bank takes its files out of the outbox.
     pub(super) fn collect(&mut self, outbox: &Path) -> Result<(), Unmet> {
-        for bank in BANKS {
-            for (name, path) in files_in(&outbox.join(bank)) {
-                let taken = self.gateways.entry(bank).or_default().take(bank, name.clone(), &path);
-                taken.ok_or_else(|| format!("credited once: {bank} cannot read {name}"))?;
-            }
-        }
-        Ok(())
+        BANKS.into_iter().try_for_each(|bank| self.gateways.entry(bank).or_default().collect(bank, outbox))
     }
 
-    /// What each bank answers when it is asked for its last file. It forgets those that have come before their turn.
+    /// What each bank answers when it is asked for its last file.
     pub(super) fn last_files(&mut self) -> BTreeMap<String, u64> {
-        self.gateways.values_mut().for_each(|gateway| gateway.early.clear());
         // The former participant still has an account, so it is asked, too.
         let former = alias_of(BANKS[BANKS.len() - 1]);
         BANKS
             .into_iter()
             .chain([former.as_str()])
-            .map(|bank| (bank.to_owned(), self.gateways.get(bank).map_or(0, |gateway| gateway.last_file)))
+            .map(|bank| (bank.to_owned(), self.gateways.get_mut(bank).map_or(0, Gateway::tell_last_file)))
             .collect()
     }
 
@@ -191,7 +118,7 @@ impl Banks {
                     .or_default() += 1;
             }
         }
-        for (_, credit) in self.gateways.values().flat_map(|gateway| &gateway.credits) {
+        for credit in self.gateways.values().flat_map(Gateway::credits) {
             *credited.entry(credit.clone()).or_default() += 1;
         }
         match due.keys().chain(credited.keys()).find(|credit| due.get(credit) != credited.get(credit)) {

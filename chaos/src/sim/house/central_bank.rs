@@ -18,7 +18,7 @@ use super::{FUND, files_in};
 use crate::sim::cluster::Unmet;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(in crate::sim) enum Purpose {
     Settlement,
     Cover,
     Repayment,
@@ -26,17 +26,17 @@ pub(super) enum Purpose {
 
 /// A transfer between a bank and the house.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Transfer {
+pub(in crate::sim) struct Transfer {
     pub(super) purpose: Purpose,
-    pub(super) session: u32,
+    pub(in crate::sim) session: u32,
     pub(super) currency: String,
-    pub(super) bank: String,
+    pub(in crate::sim) bank: String,
     /// Below 0 the bank pays.
     pub(super) amount: i64,
 }
 
 #[derive(Default)]
-pub(super) struct CentralBank {
+pub(in crate::sim) struct CentralBank {
     /// By UETR.
     instructed: BTreeMap<String, Transfer>,
     waiting: Vec<Transfer>,
@@ -67,6 +67,13 @@ fn transfers_in(name: &str, path: &Path) -> Option<Vec<(String, Transfer)>> {
     Some(transfers)
 }
 
+fn balance_of(accounts: &[v1::Account], name: &str, currency: &str) -> i64 {
+    let named =
+        accounts.iter().filter(|account| account.rule.as_ref().is_some_and(|rule| rule.account == name));
+    let rows = named.flat_map(|account| &account.balances).filter(|row| row.currency == currency);
+    rows.map(|row| row.balance.parse().unwrap_or(i64::MAX)).sum()
+}
+
 impl CentralBank {
     pub(super) fn new(script: &Script) -> Self {
         let fund = |currency: &&str| ((HOUSE.to_owned(), (*currency).to_owned()), script.fund);
@@ -75,7 +82,7 @@ impl CentralBank {
     }
 
     /// Takes the instructions in an operator's folder.
-    pub(super) fn receive(&mut self, folder: &Path) -> Result<(), Unmet> {
+    pub(in crate::sim) fn receive(&mut self, folder: &Path) -> Result<(), Unmet> {
         for (name, path) in files_in(folder).into_iter().filter(|(name, _)| name.ends_with(".xml")) {
             for (uetr, transfer) in
                 transfers_in(&name, &path).ok_or_else(|| format!("cash: {name} cannot be read"))?
@@ -122,14 +129,14 @@ impl CentralBank {
     }
 
     /// The largest of some waiting pay-ins fails for good. Returns it.
-    pub(super) fn fail_largest(&mut self, is_meant: impl Fn(&Transfer) -> bool) -> Option<Transfer> {
+    pub(in crate::sim) fn fail_largest(&mut self, is_meant: impl Fn(&Transfer) -> bool) -> Option<Transfer> {
         let pay_ins = self.waiting.iter().enumerate().filter(|(_, one)| one.amount < 0 && is_meant(one));
         let (at, _) = pay_ins.min_by_key(|(_, one)| one.amount)?;
         Some(self.waiting.remove(at))
     }
 
     /// What a bank has paid in for a session, with the pay-ins that it is about to make.
-    pub(super) fn paid_by(&self, failed: &Transfer) -> i64 {
+    pub(in crate::sim) fn paid_by(&self, failed: &Transfer) -> i64 {
         let all = self.executed.iter().chain(&self.waiting);
         all.filter(|one| one.amount < 0 && one.is_beside(failed)).map(|one| -one.amount).sum()
     }
@@ -173,7 +180,7 @@ impl CentralBank {
     }
 
     /// Executes everything that waits.
-    pub(super) fn execute(&mut self) -> Result<(), Unmet> {
+    pub(in crate::sim) fn execute(&mut self) -> Result<(), Unmet> {
         for transfer in std::mem::take(&mut self.waiting) {
             self.pay(&transfer.bank, &transfer.currency, transfer.amount);
             self.executed.push(transfer);
@@ -191,6 +198,30 @@ impl CentralBank {
         Ok(())
     }
 
+    fn cash_of(&self, holder: &str, currency: &str) -> i64 {
+        self.cash.get(&(holder.to_owned(), currency.to_owned())).copied().unwrap_or(0)
+    }
+
+    /// Compares a bank's cash with `net`, which is what it is paid less what it pays, once every session is settled.
+    pub(in crate::sim) fn check_bank(
+        &self,
+        bank: &str,
+        currency: &str,
+        net: i64,
+        accounts: &[v1::Account],
+    ) -> Result<(), Unmet> {
+        // A bank still has what it owes, and lacks what it is owed.
+        let open: i64 =
+            [CLAIM, SHARE].iter().map(|kind| balance_of(accounts, &format!("{kind}{bank}"), currency)).sum();
+        let cash = self.cash_of(bank, currency);
+        if cash != net - open {
+            return Err(format!(
+                "cash: {bank} has {cash} {currency}; its payments come to {net}, and the ledger says that it is owed {open}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Compares the cash with the accepted payments and with the ledger's accounts, once every session is settled.
     pub(super) fn check(
         &self,
@@ -199,17 +230,8 @@ impl CentralBank {
         accounts: &[v1::Account],
     ) -> Result<(), Unmet> {
         for currency in script.currencies {
-            let cash = |holder: &str| {
-                self.cash.get(&(holder.to_owned(), (*currency).to_owned())).copied().unwrap_or(0)
-            };
-            let balance = |name: &str| -> i64 {
-                let named = accounts
-                    .iter()
-                    .filter(|account| account.rule.as_ref().is_some_and(|rule| rule.account == name));
-                let rows =
-                    named.flat_map(|account| &account.balances).filter(|row| row.currency == *currency);
-                rows.map(|row| row.balance.parse().unwrap_or(i64::MAX)).sum()
-            };
+            let (cash, balance) =
+                (|holder| self.cash_of(holder, currency), |name: &str| balance_of(accounts, name, currency));
             if cash(HOUSE) != balance(FUND) || cash(HOUSE) < 0 {
                 return Err(format!(
                     "cash: the house has {} {currency}, and its fund shows {}",
@@ -228,15 +250,7 @@ impl CentralBank {
                 }
             }
             for bank in BANKS {
-                // A bank still has what it owes, and lacks what it is owed.
-                let open = balance(&format!("{CLAIM}{bank}")) + balance(&format!("{SHARE}{bank}"));
-                let net = banks.net_of(bank, currency);
-                if cash(bank) != net - open {
-                    return Err(format!(
-                        "cash: {bank} has {} {currency}; its payments come to {net}, and the ledger says that it is owed {open}",
-                        cash(bank)
-                    ));
-                }
+                self.check_bank(bank, currency, banks.net_of(bank, currency), accounts)?;
                 if let Some(account) =
                     script.accounts_of(bank).into_iter().find(|account| balance(account) != 0)
                 {

@@ -9,9 +9,9 @@ use tercet_proto::v1;
 
 use super::channels::{Channel, File};
 use super::oracle::{E, Instruction};
-use super::transfer::{Bank, Purpose, Transfer, Uniqueness};
 use super::{Step, Walk};
 use crate::sim::bank_files::{A, B, C, D};
+use crate::sim::transfer::{Bank, Purpose, Transfer, Uniqueness, uetr_of, unique_ids};
 
 pub(super) const DIRECT: [Bank; 4] = [A, B, C, D];
 pub(super) const BANKS: [Bank; 5] = [A, B, C, D, E];
@@ -54,10 +54,6 @@ impl Habits {
     }
 }
 
-fn uetr_of(number: usize) -> String {
-    format!("7e2ce700-0000-4000-8000-{number:012}")
-}
-
 /// Whether a channel can carry a transfer. A row needs an id, and a program's entry a TxId or a UETR.
 fn carries(channel: Channel, Transfer { purpose, ids, .. }: &Transfer) -> bool {
     let is_named = !ids.transaction_id.is_empty() || !ids.uetr.is_empty();
@@ -89,13 +85,7 @@ impl Walk<'_> {
     /// A payment with every reference. Few amounts are used, so that many payments are alike.
     fn new_payment(&mut self, from: Bank) -> Transfer {
         let number = self.next_number();
-        let ids = v1::References {
-            instruction_id: format!("I{number}"),
-            end_to_end_id: format!("E{number}"),
-            transaction_id: format!("T{number}"),
-            uetr: uetr_of(number),
-            ..Default::default()
-        };
+        let ids = unique_ids(number);
         let (to, amount) = (self.bank_beside(&BANKS, &[from]), [10_000, 50_000, 90_000][self.below(3)]);
         Transfer { number, from, to, amount, ids, customer: format!("62{number:08}"), ..Transfer::default() }
     }

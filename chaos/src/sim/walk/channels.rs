@@ -12,11 +12,11 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::link::Relation;
 
 use super::oracle::{Answer, BEYOND_CAP, Instruction};
-use super::transfer::{Bank, Purpose, ROW_HEADER, Transfer, Uniqueness};
 use super::{JOURNAL, Step, Walk, date_of, failed};
 use crate::sim::bank_files::{Header, message};
 use crate::sim::house::opening::postings;
 use crate::sim::house::paying::Lines;
+use crate::sim::transfer::{Bank, Purpose, ROW_HEADER, Transfer, Uniqueness};
 
 /// In minor units. No payment is so small.
 const FEE: i64 = 30;

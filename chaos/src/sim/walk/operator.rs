@@ -12,11 +12,11 @@ use tercet_proto::v1::entry::{Body, Kind};
 use super::banks::{BANKS, DIRECT};
 use super::channels::{Channel, File};
 use super::oracle::E;
-use super::transfer::Bank;
 use super::{JOURNAL, Step, Walk, date_of, failed};
 use crate::sim::bank_files::{B, agent_of, amount_of, collect_credits};
 use crate::sim::house::files_in;
 use crate::sim::house::opening::{HOUSE, rule, wide_cap};
+use crate::sim::transfer::Bank;
 
 /// The participant that only collects fees.
 const SWITCH: Bank = "SWCHCNBJ";

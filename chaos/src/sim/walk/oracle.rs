@@ -13,9 +13,9 @@
 
 use std::collections::BTreeMap;
 
-use super::transfer::{Bank, Purpose, Transfer, Uniqueness};
 use crate::sim::bank_files::Credit;
 use crate::sim::house::Seen;
+use crate::sim::transfer::{Bank, Purpose, Transfer, Uniqueness};
 
 /// The member that is indirect at first.
 pub(super) const E: Bank = "EEEECNBJ";

@@ -6,9 +6,9 @@ use tercet_proto::v1;
 
 use super::channels::{Channel, File};
 use super::oracle::{Answer, Booking, Instruction};
-use super::transfer::{Purpose, Transfer, Uniqueness};
 use super::{Step, Walk};
 use crate::sim::bank_files::{Header, element, message, text_of};
+use crate::sim::transfer::{Purpose, Transfer, Uniqueness};
 
 impl Walk<'_> {
     /// The returns and reversals that were sent for a payment, with their repetitions.

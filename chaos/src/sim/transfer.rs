@@ -55,6 +55,21 @@ pub(super) struct Transfer {
 
 pub(super) const ROW_HEADER: &str = "id,from,to,amount,currency,end_to_end_id,uetr,payee_account,status";
 
+pub(super) fn uetr_of(number: usize) -> String {
+    format!("7e2ce700-0000-4000-8000-{number:012}")
+}
+
+/// Every reference that a payment can have.
+pub(super) fn unique_ids(number: usize) -> v1::References {
+    v1::References {
+        instruction_id: format!("I{number}"),
+        end_to_end_id: format!("E{number}"),
+        transaction_id: format!("T{number}"),
+        uetr: uetr_of(number),
+        ..Default::default()
+    }
+}
+
 impl Transfer {
     pub(super) const fn original_seq(&self) -> Option<u64> {
         match self.purpose {
