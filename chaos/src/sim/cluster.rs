@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tercet_datadir::level::SPOKEN;
 use tercet_ledger::ledger::{Command, Ledger, PreparedCommand, Registered, Totals};
+use tercet_proto::topology::Topology;
 use tercet_proto::v1;
 use tercet_replica::raft::group::{Group, Members};
 use tercet_replica::raft::proposer::Proposed;
@@ -84,7 +85,28 @@ impl Cluster {
         archive: &ArchivePlan,
         trace: Arc<Trace>,
     ) -> anyhow::Result<Self> {
-        let topology = plan.topology()?;
+        Ok(Self::with_identity(plan, archive, trace, CLUSTER, plan.topology()?))
+    }
+
+    /// The nodes of a cluster with another name and id, which a restore can fill. The witness judges nothing there, because it has not
+    /// seen their logs grow.
+    pub(super) fn successor(&self, plan: &Plan, archive: &ArchivePlan) -> anyhow::Result<Self> {
+        let cluster_id = self.common.cluster_id.map(|byte| byte + 1);
+        let mut topology = plan.topology()?;
+        topology.cluster.name = format!("restored-{}", cluster_id[0]);
+        let successor =
+            Self::with_identity(plan, archive, self.common.net.trace_handle(), cluster_id, topology);
+        successor.common.witness.suspend();
+        Ok(successor)
+    }
+
+    fn with_identity(
+        plan: &Plan,
+        archive: &ArchivePlan,
+        trace: Arc<Trace>,
+        cluster_id: [u8; 16],
+        topology: Topology,
+    ) -> Self {
         let zone_of: BTreeMap<u64, String> =
             NODES.iter().zip(1..).map(|((_, zone), id)| (id, (*zone).to_owned())).collect();
         let known = places(&topology);
@@ -103,6 +125,7 @@ impl Cluster {
         let common = Common {
             net: Net::new(zone_of, plan.seed, trace),
             witness,
+            cluster_id,
             voters: vote,
             topology: Arc::new(topology),
             log_options,
@@ -123,7 +146,7 @@ impl Cluster {
         let recorder = |journal: &&str| Recorder::in_memory(header(plan, journal));
         let recorders = JOURNALS[..groups as usize].iter().map(recorder).collect();
         let class = if plan.geo.geo_journal { v1::DurabilityClass::Geo } else { v1::DurabilityClass::City };
-        Ok(Self { nodes, most_ailing, common, recorders, lost, contacts, class, changing })
+        Self { nodes, most_ailing, common, recorders, lost, contacts, class, changing }
     }
 
     /// The trace.
@@ -252,6 +275,25 @@ impl Cluster {
         Ok(())
     }
 
+    /// Starts the voters of a restored cluster, and registers them.
+    pub(super) async fn start_restored(&self) -> Result<(), Unmet> {
+        let voters = self.first_voters();
+        self.clients_ask(&voters);
+        for node in self.nodes.iter().filter(|node| voters.contains(&node.id)) {
+            node.start().await.map_err(|why| format!("start: {why}"))?;
+        }
+        let registered = timeout(FORMING, async {
+            for node_id in voters {
+                let registered =
+                    Registered { incarnation: FIRST_INCARNATION, level: SPOKEN, ..Registered::default() };
+                while !self.propose(&Command::RegisterNode { node_id, registered }).await {
+                    sleep(POLL).await;
+                }
+            }
+        });
+        registered.await.map_err(|_| format!("the restored cluster does not serve in {FORMING:?}"))
+    }
+
     /// Proposes a level, and returns whether that is carried out.
     pub(super) async fn raise_level(&self, level: u16) -> bool {
         self.propose(&Command::RaiseLevel { level, outside: Vec::new() }).await
@@ -261,7 +303,7 @@ impl Cluster {
     async fn form_cluster(&self) -> bool {
         let Some(target) = self.leading(0) else { return false };
         let topology = Box::new(target.replica.topology.said().clone());
-        self.propose(&Command::FormCluster { cluster_id: CLUSTER, topology }).await
+        self.propose(&Command::FormCluster { cluster_id: self.common.cluster_id, topology }).await
     }
 
     /// Proposes a command of group 0. Returns whether it is carried out.

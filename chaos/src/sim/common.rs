@@ -17,6 +17,8 @@ pub struct Common {
     pub net: Net,
     /// The witness that checks the invariants.
     pub witness: Arc<Witness>,
+    /// The cluster's id.
+    pub cluster_id: [u8; 16],
     /// The nodes that vote from the beginning.
     pub voters: Vec<u64>,
     /// Sites, zones, preferences, heartbeats and elections.

@@ -36,12 +36,13 @@ pub fn counts_at(header: Option<&v1::Header>, node: &Replica) -> Result<(), Stri
     counts(header, &*node.epochs.keeper).inspect_err(|_| fence::refused(node, header))
 }
 
-/// The cluster's id in every simulation.
+/// The id of the cluster with which every simulation begins.
 pub const CLUSTER: [u8; 16] = [7; 16];
 
 /// The epoch state of one node.
 pub struct KeptEpoch {
     node: u64,
+    cluster_id: [u8; 16],
     witness: Arc<Witness>,
     state: Mutex<State>,
     unfenced: Mutex<Option<BTreeSet<u64>>>,
@@ -49,8 +50,8 @@ pub struct KeptEpoch {
 
 impl KeptEpoch {
     /// The state of a new data directory.
-    pub fn new(node: u64, witness: Arc<Witness>) -> Self {
-        Self { node, witness, state: Mutex::new(State::FIRST), unfenced: Mutex::default() }
+    pub fn new(node: u64, cluster_id: [u8; 16], witness: Arc<Witness>) -> Self {
+        Self { node, cluster_id, witness, state: Mutex::new(State::FIRST), unfenced: Mutex::default() }
     }
 }
 
@@ -78,7 +79,7 @@ impl Keeper for KeptEpoch {
     }
 
     fn cluster_id(&self) -> Option<[u8; 16]> {
-        Some(CLUSTER)
+        Some(self.cluster_id)
     }
 
     fn unfenced(&self) -> Option<BTreeSet<u64>> {

@@ -6,6 +6,7 @@
 mod failing;
 mod files;
 mod image;
+mod restore;
 mod start;
 
 use std::collections::BTreeMap;
@@ -102,7 +103,7 @@ impl SimNode {
         let folder = SimFolder::new(mix(common.seed, id, 0));
         let index = Arc::new(Index::in_memory());
         let proofs = Arc::new(KeptProofs::new(id, common.witness.clone()));
-        let epochs = Arc::new(KeptEpoch::new(id, common.witness.clone()));
+        let epochs = Arc::new(KeptEpoch::new(id, common.cluster_id, common.witness.clone()));
         Self {
             id,
             name: name.to_owned(),
@@ -184,7 +185,8 @@ impl SimNode {
             *self.directory.noted() = Noted::default();
             state.index = Arc::new(Index::in_memory());
             state.proofs = Arc::new(KeptProofs::new(self.id, self.common.witness.clone()));
-            state.epochs = Arc::new(KeptEpoch::new(self.id, self.common.witness.clone()));
+            state.epochs =
+                Arc::new(KeptEpoch::new(self.id, self.common.cluster_id, self.common.witness.clone()));
         }
     }
 

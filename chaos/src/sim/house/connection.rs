@@ -33,9 +33,15 @@ pub(super) const WRITER: &str = "svc/gateway";
 pub(super) const DELIVERER: &str = "svc/deliverer";
 pub(in crate::sim) const ACCESS: &str = "\
 [[grants]]
-who = 'human/*'
+who = 'human/op*'
 roles = ['reader', 'writer', 'clearing-operator']
 journals = ['*']
+[[grants]]
+who = 'human/op*'
+roles = ['operator']
+[[grants]]
+who = 'human/sec*'
+roles = ['security-admin']
 [[grants]]
 who = 'svc/gateway'
 roles = ['reader', 'writer']

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use rand::rngs::SmallRng;
 use tercet_datadir::epoch::{self, Keeper as _};
 use tercet_datadir::salvage::OldLog;
 use tercet_storage::ClosedLog;
@@ -12,8 +13,10 @@ use tercet_storage::disk::{BLOCK_BYTES, Disk as _, PowerLoss, SimDisk};
 use tercet_storage::folder::SimFolder;
 
 use super::SimNode;
+use crate::sim::rot;
 
 pub(in crate::sim) struct Image {
+    pub(in crate::sim) cluster_id: [u8; 16],
     pub(in crate::sim) node: u64,
     pub(in crate::sim) incarnation: u64,
     /// The file EPOCH.
@@ -57,6 +60,14 @@ impl Image {
         }
     }
 
+    /// Flips a bit of the last record of each group, so that only its place is known.
+    pub(in crate::sim) fn rot_last_records(&self, rng: &mut SmallRng) {
+        let Some(old) = self.old_log() else { return };
+        for group in old.log.groups() {
+            old.last(group).and_then(|last| rot::flip_entry(&self.disk, (group, last.index), rng));
+        }
+    }
+
     pub(in crate::sim) fn lose_units(&self) {
         self.folder
             .paths()
@@ -72,6 +83,7 @@ impl SimNode {
         let state = self.state();
         let copy = |disk: &SimDisk| disk.killed(self.id);
         Image {
+            cluster_id: self.common.cluster_id,
             node: self.id,
             incarnation: state.incarnation,
             epoch: state.epochs.state(),

@@ -21,7 +21,7 @@ use tercet_replica::topology_truth::Truth;
 use tercet_service::requests::service::Service;
 use tercet_storage::disk::Disk as _;
 use tercet_storage::index::Index;
-use tercet_storage::{LostRecord, SegmentLog, StoreId};
+use tercet_storage::{LogOptions, LostRecord, SegmentLog, StoreId};
 use tokio::time::sleep;
 
 use super::failing::Told;
@@ -127,6 +127,11 @@ impl SimNode {
         }
     }
 
+    pub(super) fn log_options(&self, state: &State) -> LogOptions {
+        let id = u128::from(self.common.seed) << 64 | u128::from(state.incarnation << 32 | self.id);
+        LogOptions { store: Some(StoreId(id.to_be_bytes())), ..self.common.log_options.clone() }
+    }
+
     fn open(&self, state: &State) -> Result<Life, String> {
         let seed = mix(self.common.seed, self.id, state.lives);
         let fail = |why: String| format!("{}: {why}", self.name);
@@ -138,9 +143,7 @@ impl SimNode {
             WatchedFolder::new((self.id, &self.name), self.common.clone(), scope.clone(), files, directory);
         let disk = disk.on_purge(folder.purge_check());
         disk.slow_down(state.slow);
-        let mut options = self.common.log_options.clone();
-        let id = u128::from(self.common.seed) << 64 | u128::from(state.incarnation << 32 | self.id);
-        options.store = Some(StoreId(id.to_be_bytes()));
+        let options = self.log_options(state);
         let (log, driver, report) = SegmentLog::open_stepped(Box::new(disk.clone()), options)
             .map_err(|error| fail(format!("the log cannot be opened: {error}")))?;
         let findings: Vec<String> = report.findings.iter().map(|found| found.verdict.to_string()).collect();

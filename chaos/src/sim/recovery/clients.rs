@@ -45,7 +45,7 @@ pub(super) struct Told {
     amounts_used: i64,
     /// The amounts for which the central bank has got instructions.
     instructed: BTreeSet<i64>,
-    /// The names of the payments that their clients have made again under another key.
+    /// Both names of each payment that its client has made again under another key.
     pub(super) paid_again: BTreeSet<String>,
     has_denied: bool,
 }
@@ -76,7 +76,8 @@ impl Recovery<'_> {
     pub(super) async fn open_journals(&self) -> Result<(), Unmet> {
         let connection = self.connect();
         // Otherwise the story asks for class `geo` with each request that must not be lost.
-        let class = if self.script.has_geo_journals() { DurabilityClass::Geo } else { DurabilityClass::City };
+        let class =
+            if self.script.mishap.has_geo_journals() { DurabilityClass::Geo } else { DurabilityClass::City };
         for name in JOURNALS.into_iter().chain([NETTED]) {
             let amendment =
                 v1::Amendment { hold_timeout_seconds: Some(HOLD_TIMEOUT_SECONDS), ..Default::default() };
@@ -223,6 +224,7 @@ impl Recovery<'_> {
             journal: NETTED.into(),
             session: 1,
             overrides: Overrides::vouching(&[Doubt::NoRemoteSite], "the central bank closes soon"),
+            after_restore: settle::AfterRestore { none_sent: self.is_restored, ..Default::default() },
             ..Default::default()
         };
         let prepared =
@@ -244,6 +246,7 @@ impl Recovery<'_> {
             if self.rng.random() {
                 self.told.paid_again.insert(format!("{journal}:{}", entry.key));
                 entry.key.push_str("-again");
+                self.told.paid_again.insert(format!("{journal}:{}", entry.key));
             }
             self.send(journal, &entry, DurabilityClass::City, PATIENT)
                 .await
@@ -269,7 +272,10 @@ impl Recovery<'_> {
     }
 
     /// The oracle. `claim` says why nothing may be missing, if that is so.
-    pub(super) async fn check(&self, claim: Option<&str>) -> Result<(), Unmet> {
+    pub(super) async fn check(&mut self, claim: Option<&str>) -> Result<(), Unmet> {
+        self.undo_withdrawn().await?;
+        self.check_promises(claim).await?;
+        self.promises.is_misled &= claim.is_none();
         let mut booked = Vec::new();
         for journal in JOURNALS.into_iter().chain([NETTED]) {
             booked.extend(self.booked(journal).await?);

@@ -13,7 +13,7 @@ use super::clients::NETTED;
 use super::{Recovery, blocked};
 use crate::sim::cluster::Unmet;
 
-const NEXT_DATE: &str = "2026-01-06";
+pub(super) const NEXT_DATE: &str = "2026-01-06";
 
 impl Recovery<'_> {
     /// The entries that end the open session and date.

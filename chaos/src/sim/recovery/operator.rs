@@ -25,6 +25,9 @@ use crate::sim::cluster::Unmet;
 use crate::sim::house::connection::OPERATORS;
 use crate::sim::{members, rejoin, takeover};
 
+/// Who makes every statement, and who takes the steps that need no judgement.
+pub(super) const DECIDER: &str = OPERATORS[0];
+pub(super) const ASSISTANT: &str = OPERATORS[1];
 /// How often the operator asks the guide before giving up.
 const ROUNDS: u32 = 150;
 const PAUSE: Duration = Duration::from_millis(150);
@@ -71,7 +74,7 @@ impl Recovery<'_> {
             Service::Down(survivor, Takeover::Begun | Takeover::Possible { .. }) => {
                 self.count("takeovers");
                 let lost = survivor.status.as_ref()?.epoch;
-                takeover::operate(self.cluster, survivor.info.id, lost, Some(OPERATORS[0])).await;
+                takeover::operate(&self.cluster, survivor.info.id, lost, Some(DECIDER)).await;
                 return Ok(false);
             }
         };
@@ -101,7 +104,10 @@ impl Recovery<'_> {
             }
             _ if matches!(goal, Goal::Rejoined | Goal::FailedBack) => return Ok(true),
             _ if Box::pin(self.take_salvage_step(&all)).await? => {}
-            _ => return self.judge_verdict(&all).await.map(|()| true),
+            _ => {
+                self.judge_verdict(&all).await?;
+                return Box::pin(self.resume_clearing()).await.map(|()| true);
+            }
         }
         Ok(false)
     }
@@ -113,15 +119,22 @@ impl Recovery<'_> {
             !is_proven && all.iter().all(|history| history.is_proven() || history.is_presumed());
         self.has_given_up |= !is_proven && !is_presumed;
         let statements: Vec<_> = all.iter().flat_map(Abandoned::statements).collect();
-        if statements.iter().any(|statement| statement.by.is_empty()) {
-            return Err(format!("verdict: nobody is named for {statements:?}"));
+        if statements.iter().any(|statement| statement.by != DECIDER) {
+            return Err(format!(
+                "verdict: only {DECIDER} has stated anything, and it rests on {statements:?}"
+            ));
         }
         if is_presumed {
             return self
                 .check(Some("every old node has reported, and the recovery is finished as stated"))
                 .await;
         }
-        self.check(is_proven.then_some("the recovery is proven")).await?;
+        let claim = match is_proven {
+            true => Some("the recovery is proven"),
+            false => self.copies.are_complete().then_some("the recovery is finished with all disks"),
+        };
+        self.promises.is_misled |= claim.is_none();
+        self.check(claim).await?;
         if !is_proven && self.script.has_whole_sources() {
             return Err(format!("liveness: the sources are whole, and the verdict rests on {statements:?}"));
         }
@@ -170,12 +183,12 @@ impl Recovery<'_> {
         let over = Instant::now() + MEMBERS;
         node.kill(PowerLoss::LosesAll);
         self.wait_for_one_epoch(over).await?;
-        members::change(self.cluster, MemberChange::Remove(id), over, true)
+        members::change(&self.cluster, MemberChange::Remove(id), over, true)
             .await
             .map_err(blocked("removing a node"))?;
         self.cluster.common.witness.rejoins(id);
         node.wipe();
-        members::change(self.cluster, MemberChange::Add(id), over, false)
+        members::change(&self.cluster, MemberChange::Add(id), over, false)
             .await
             .map_err(blocked("adding a node"))?;
         for incarnation in [0, node.image().incarnation] {
@@ -206,7 +219,7 @@ impl Recovery<'_> {
     }
 
     pub(super) async fn let_vote(&self, nodes: &[u64]) -> Result<(), Unmet> {
-        rejoin::vote(self.cluster, &nodes.iter().copied().collect(), Instant::now() + MEMBERS)
+        rejoin::vote(&self.cluster, &nodes.iter().copied().collect(), Instant::now() + MEMBERS)
             .await
             .map_err(blocked("the failback"))
     }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::Recovery;
 use super::clients::{JOURNALS, NETTED, PATIENT};
 use super::operator::Goal;
-use super::script::Mishap;
+use super::script::{Mishap, SecondDisaster};
 use super::story::{A2, C1, CITY};
 use crate::sim::cluster::Unmet;
 
@@ -28,29 +28,28 @@ impl Recovery<'_> {
         let has_watched = !self.script.restarts_survivors;
         self.lose_city(goes_on_alone).await?;
         self.judge_clearing(has_watched, !goes_on_alone).await?;
+        Box::pin(self.work_after_takeover()).await?;
+        if self.script.second_disaster == Some(SecondDisaster::SurvivorLost) {
+            return self.second_disaster().await;
+        }
         self.follow(Goal::FailedBack).await?;
         let must_go_on = has_watched && !goes_on_alone;
         self.judge_clearing(must_go_on, true).await?;
-        if self.script.has_second_disaster {
-            self.count("second disasters");
-            self.lose_city(false).await?;
-            self.judge_clearing(must_go_on, true).await?;
+        if self.script.second_disaster != Some(SecondDisaster::CityLost) {
+            return self.second_disaster().await;
         }
-        self.follow(Goal::Finished).await?;
-        // The verdict may rest on the statement so far. Now the old logs are read.
-        loop {
-            let all = self.histories().await?;
-            let presumed = all.iter().filter(|history| history.is_presumed());
-            if presumed.filter(|history| self.gather(&all, history)).count() == 0 {
-                break;
-            }
-            self.follow(Goal::Finished).await?;
+        self.lose_city(false).await?;
+        self.judge_clearing(must_go_on, true).await
+    }
+
+    /// In the short case, the house goes on as on any day.
+    async fn work_after_takeover(&mut self) -> Result<(), Unmet> {
+        if !self.histories().await?.iter().all(Abandoned::is_presumed) {
+            return self.work(2).await;
         }
-        if !self.script.is_careless && !self.histories().await?.iter().all(Abandoned::is_proven) {
-            return Err("liveness: all old logs are read, and the verdict is not proven".into());
-        }
-        self.check(Some("the recovery is finished with all disks")).await?;
-        Box::pin(self.end_day()).await
+        self.count_seed("seeds with the short case");
+        Box::pin(self.resume_clearing()).await?;
+        self.work_and_settle(2).await
     }
 
     /// Ends when the remote node has taken over.
@@ -58,17 +57,26 @@ impl Recovery<'_> {
         self.lead_at(A2).await;
         self.trade(1, Geo).await;
         self.pay(NETTED, Geo, PATIENT).await;
+        self.work(2).await?;
+        self.back_up()?;
         sleep(SETTLED).await;
         self.pay_and_enquire(JOURNALS[0], PATIENT).await;
         self.cluster.part(&[C1], &CITY, 1);
         self.cluster.clients_ask(&CITY);
+        self.clearing.is_cut_off = true;
         let patience = Duration::from_millis(self.rng.random_range(5..200));
         self.pay_and_enquire(JOURNALS[1], patience).await;
         if goes_on_alone {
             self.declare_remote_site_lost().await?;
             self.trade(1, Geo).await;
+            self.clearing.is_cut_off = false;
+            Box::pin(self.work_and_settle(4)).await?;
+            self.promises.is_misled = true;
+        } else {
+            self.work(2).await?;
         }
         self.kill(&CITY)?;
+        self.interrupt_clearing();
         if self.script.restarts_survivors {
             self.kill(&[C1])?;
             self.cluster.heal(&[C1]).await;

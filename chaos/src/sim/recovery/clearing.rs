@@ -1,0 +1,376 @@
+//! What the clearing house does: it sets caps, delivers, ends sessions, settles with the central bank, and covers a default.
+//!
+//! Invariant: its operator remembers only what lies outside the cluster: the instructions that the central bank has taken, and the pay-in
+//! that has failed. What is left to do is read from the journal.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use rand::RngExt;
+use tercet_clearing::ends::{close_entry, cutoff_entry};
+use tercet_clearing::overrides::{Doubt, Finding, Overrides};
+use tercet_clearing::{Context, Failure, Journals, deliver, once, settle};
+use tercet_proto::v1;
+use tercet_proto::v1::DurabilityClass;
+use tercet_proto::v1::account_rule::{Role, Status};
+use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::settlement::Stage;
+use tokio::time::timeout;
+
+use super::banks::{BANKS, JOURNAL};
+use super::clients::PATIENT;
+use super::endings::NEXT_DATE;
+use super::{Recovery, blocked};
+use crate::sim::cluster::Unmet;
+use crate::sim::gateway::{Credit, Gateway};
+use crate::sim::house::central_bank::{CentralBank, Transfer};
+use crate::sim::house::opening::{HOUSE, declare, entry, rule, wide_cap};
+use crate::sim::house::{files_in, typed};
+use crate::sim::transfer::Bank;
+
+/// The steps of a settlement, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    Close,
+    Prepare,
+    Cover,
+    Final,
+}
+
+/// What lies outside the cluster.
+#[derive(Default)]
+pub(super) struct Clearing {
+    /// Whether the primary site works without some nodes.
+    pub(super) is_cut_off: bool,
+    /// Makes keys and folders unique.
+    serial: u32,
+    /// The number of the outbox that is in use.
+    outbox: u32,
+    /// Whether there was a disaster since the banks were asked for their last files.
+    must_ask: bool,
+    gateways: BTreeMap<Bank, Gateway>,
+    central_bank: CentralBank,
+    failed_pay_in: Option<Transfer>,
+}
+
+impl Clearing {
+    pub(super) fn next_serial(&mut self) -> u32 {
+        self.serial += 1;
+        self.serial
+    }
+
+    fn credits(&self) -> Vec<Credit> {
+        self.gateways.values().flat_map(Gateway::credits).cloned().collect()
+    }
+}
+
+impl Recovery<'_> {
+    /// How long a bank's program, the timer or a delivery runs before it is killed.
+    pub(super) fn patience(&self) -> Duration {
+        if self.clearing.is_cut_off { Duration::from_millis(400) } else { PATIENT }
+    }
+
+    pub(super) async fn open_house(&self) -> Result<(), Unmet> {
+        let connection = self.connect();
+        let journal = v1::CreateJournalRequest {
+            name: JOURNAL.into(),
+            currencies: vec![v1::Currency { code: "CNY".into(), digits: Some(2) }],
+            business_date: entry(String::new(), Kind::Account).business_date,
+            default_class: self.script.class.into(),
+            ..Default::default()
+        };
+        connection.create_journal(journal).await.map_err(blocked("creating the house's journal"))?;
+        let position =
+            |bank| v1::AccountRule { limits: vec![wide_cap("CNY")], ..rule(bank, bank, Role::Position) };
+        let rules = BANKS.map(position).into_iter().chain([rule(HOUSE, HOUSE, Role::Settlement)]);
+        let request = v1::AppendRequest {
+            journal: JOURNAL.into(),
+            entries: rules.map(declare).collect(),
+            ..Default::default()
+        };
+        connection.append(request).await.map_err(blocked("declaring the banks"))?;
+        let shares = String::from_iter(BANKS.map(|bank| format!("{bank},1\n")));
+        std::fs::write(self.folder.join("shares.csv"), format!("participant,share\n{shares}"))
+            .map_err(blocked("writing the shares"))
+    }
+
+    /// None: there is no answer in time.
+    pub(super) async fn open_date(&self) -> Option<String> {
+        Some(timeout(self.patience(), self.connect().get_journal(JOURNAL)).await.ok()?.ok()?.business_date)
+    }
+
+    async fn change_account(&mut self, rule: v1::AccountRule) {
+        let Some(business_date) = self.open_date().await else { return };
+        let key = format!("rule-{}", self.clearing.next_serial());
+        let change =
+            v1::Entry { body: Some(Body::Account(rule.into())), business_date, ..entry(key, Kind::Account) };
+        if let Ok(Err(error)) = timeout(self.patience(), once::append(&self.connect(), JOURNAL, change)).await
+        {
+            self.note(format_args!("an account is not changed: {error}"));
+        }
+    }
+
+    pub(super) async fn take_credit_away(&mut self, bank: Bank) {
+        let limits = vec![v1::Limit { floor: Some(0), ..wide_cap("CNY") }];
+        self.change_account(v1::AccountRule { account: bank.into(), limits, ..Default::default() }).await;
+    }
+
+    /// Gives each bank its credit back, and lets a defaulter pay again. Returns whether any was restricted.
+    pub(super) async fn lift_restrictions(&mut self) -> bool {
+        let Ok(Ok(accounts)) =
+            timeout(self.patience(), (&self.connect() as &dyn Journals).accounts(JOURNAL)).await
+        else {
+            return false;
+        };
+        let limits = vec![wide_cap("CNY")];
+        let is_restricted = |rule: &v1::AccountRule| {
+            BANKS.contains(&&*rule.account) && (rule.status() == Status::Frozen || rule.limits != limits)
+        };
+        let restricted = Vec::from_iter(accounts.into_iter().filter_map(|it| it.rule).filter(is_restricted));
+        for v1::AccountRule { account, .. } in &restricted {
+            let (account, limits, status) = (account.clone(), limits.clone(), Status::Open.into());
+            self.change_account(v1::AccountRule { account, limits, status, ..Default::default() }).await;
+        }
+        !restricted.is_empty()
+    }
+
+    /// The clearing machine is lost together with the cluster's nodes in one of two cases.
+    pub(super) fn interrupt_clearing(&mut self) {
+        self.clearing.is_cut_off = false;
+        self.clearing.must_ask = true;
+        if self.rng.random() {
+            self.clearing.outbox += 1;
+            self.count("outboxes lost");
+        }
+    }
+
+    /// Delivers, and lets the banks collect in three of four cases. Returns why not everything is delivered, if that is so.
+    pub(super) async fn deliver(&mut self) -> Result<Option<String>, Unmet> {
+        let connection = self.connect();
+        let is_alone = connection.topology().await.is_ok_and(|topology| topology.alone);
+        let mut order = deliver::Order {
+            journal: JOURNAL.into(),
+            out: self.outbox(),
+            without_originals: true,
+            begins: true,
+            includes_city: is_alone || self.clearing.is_cut_off && self.script.class == DurabilityClass::City,
+            ..Default::default()
+        };
+        if self.clearing.must_ask {
+            let ask =
+                |bank| (String::from(bank), self.clearing.gateways.entry(bank).or_default().tell_last_file());
+            order.last_files = BANKS.map(ask).into();
+        }
+        let context = Context { journals: &connection, host: &connection };
+        let ended = loop {
+            let failure = match timeout(self.patience(), Box::pin(deliver::deliver(context, &order))).await {
+                Ok(Ok(delivered)) => break delivered.ended,
+                Ok(Err(failure)) => failure,
+                Err(_) => break Err(Failure::failed("it was killed")),
+            };
+            let seq = failure.refusal.as_ref().and_then(|refusal| refusal.metadata.get("seq")?.parse().ok());
+            if seq.is_none() || seq == order.void_from {
+                break Err(failure);
+            }
+            self.count("deliveries taken back");
+            order.void_from = seq;
+        };
+        self.clearing.must_ask &= ended.is_err();
+        self.note(format_args!("a delivery ends with {:?}", ended.as_ref().map_err(|it| &it.message)));
+        if self.rng.random_ratio(3, 4) {
+            self.collect()?;
+        }
+        Ok(ended.err().map(|failure| failure.message))
+    }
+
+    fn outbox(&self) -> PathBuf {
+        self.folder.join(format!("outbox-{}", self.clearing.outbox))
+    }
+
+    fn collect(&mut self) -> Result<(), Unmet> {
+        let outbox = self.outbox();
+        for bank in BANKS {
+            self.clearing.gateways.entry(bank).or_default().collect(bank, &outbox)?;
+        }
+        for (.., amount) in self.clearing.credits() {
+            let payment = self.promises.with_amount(amount);
+            self.promises.show(payment.ok_or_else(|| format!("delivery: nobody has paid {amount}"))?);
+        }
+        Ok(())
+    }
+
+    /// Ends the open session, in one of three cases by a cut-off, and takes every closed session as far as `last`.
+    pub(super) async fn clear(&mut self, last: Step) -> Result<(), Unmet> {
+        let connection = self.connect();
+        let open = connection.session(JOURNAL, 0).await.map_err(blocked("reading the session"))?;
+        let ending = if *open.business_date < *NEXT_DATE && self.rng.random_ratio(1, 3) {
+            self.count("cut-offs");
+            cutoff_entry(&open.business_date, NEXT_DATE)
+        } else {
+            close_entry(open.number, &open.business_date)
+        };
+        let ended =
+            once::append_named(&connection, ending, |entry| once::append(&connection, JOURNAL, entry));
+        ended.await.map_err(blocked("ending a session"))?;
+        for number in 1..=open.number {
+            let session = connection.session(JOURNAL, number).await.map_err(blocked("reading a session"))?;
+            let positions = (&connection as &dyn Journals).positions(JOURNAL, number).await;
+            let has_positions = !positions.map_err(blocked("reading the positions"))?.positions.is_empty();
+            let is_settled = session.settlements.iter().any(|it| it.stage() == Stage::Final);
+            if session.closed && !is_settled && (has_positions || self.taken(number).exists()) {
+                for step in [Step::Prepare, Step::Cover, Step::Final].into_iter().filter(|step| *step <= last)
+                {
+                    Box::pin(self.settle(number, step, false)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The folder with the instructions of a session that the central bank has taken.
+    fn taken(&self, session: u32) -> PathBuf {
+        self.folder.join(format!("taken-{session}"))
+    }
+
+    /// Takes a step, with each override that it asks for. `is_lost`: salvage has told the operator to take it by hand.
+    pub(super) async fn settle(&mut self, session: u32, step: Step, is_lost: bool) -> Result<(), Unmet> {
+        let connection = self.connect();
+        let (taken, out) =
+            (self.taken(session), self.folder.join(format!("out-{}", self.clearing.next_serial())));
+        let mut order = settle::Order {
+            journal: JOURNAL.into(),
+            session,
+            currencies: vec!["CNY".into()],
+            instructions: Some(out.clone()).filter(|_| step != Step::Final),
+            overrides: Overrides::vouching(&[], "the board has decided"),
+            ..Default::default()
+        };
+        order.overrides.doubts.extend(self.clearing.is_cut_off.then_some(Doubt::NoRemoteSite));
+        let sent = Vec::from_iter(taken.exists().then(|| taken.clone()));
+        if (is_lost || self.is_restored) && step != Step::Final {
+            order.after_restore =
+                settle::AfterRestore { none_sent: sent.is_empty(), sent: sent.clone(), last_sent: None };
+        }
+        let failed = self.clearing.failed_pay_in.as_ref().filter(|failed| failed.session == session);
+        let cover = failed.map(|failed| settle::CoverOrder {
+            defaulters: vec![failed.bank.clone()],
+            paid: vec![typed(self.clearing.central_bank.paid_by(failed))],
+            shares: Some(self.folder.join("shares.csv")),
+            ..Default::default()
+        });
+        let context = Context { journals: &connection, host: &connection };
+        loop {
+            let ended = match (step, &cover) {
+                (Step::Close, _) | (Step::Cover, None) => return Ok(()),
+                (Step::Prepare, _) => Box::pin(settle::prepare(context, &order)).await.map(drop),
+                (Step::Cover, Some(cover)) => Box::pin(settle::cover(context, &order, cover)).await.map(drop),
+                (Step::Final, _) => {
+                    Box::pin(settle::finalise(context, &order, &format!("RTGS-{session}"), &sent))
+                        .await
+                        .map(drop)
+                }
+            };
+            let Err(failure) = ended else { break };
+            let named = failure.refusal.as_deref().and_then(Finding::behind).map(|finding| finding.doubt);
+            let may_override =
+                |doubt: &Doubt| !order.overrides.allows(*doubt) && (is_lost || *doubt != Doubt::OpenRecovery);
+            let Some(doubt) = named.filter(may_override) else {
+                return Err(format!("blocked: {step:?} of session {session} fails: {failure}"));
+            };
+            self.note(format_args!("{doubt} is overridden"));
+            order.overrides.doubts.push(doubt);
+        }
+        self.note(format_args!("session {session} has reached {step:?}"));
+        self.instruct_central_bank(session, &out)?;
+        match step {
+            Step::Cover => {
+                self.count("covers");
+                self.lift_restrictions().await;
+            }
+            Step::Final => self.count("settled sessions"),
+            Step::Close | Step::Prepare => {}
+        }
+        Ok(())
+    }
+
+    /// The central bank executes the instructions in a folder, each once. The first pay-in of a run may fail.
+    fn instruct_central_bank(&mut self, session: u32, folder: &std::path::Path) -> Result<(), Unmet> {
+        let taken = self.taken(session);
+        let is_first = !taken.exists();
+        for (name, path) in files_in(folder).into_iter().filter(|(name, _)| !taken.join(name).exists()) {
+            let copied = std::fs::create_dir_all(&taken).and_then(|()| std::fs::copy(path, taken.join(name)));
+            copied.map_err(blocked("keeping an instruction"))?;
+        }
+        let Clearing { central_bank, failed_pay_in, .. } = &mut self.clearing;
+        central_bank.receive(folder)?;
+        if self.script.has_default && is_first && failed_pay_in.is_none() {
+            *failed_pay_in = central_bank.fail_largest(|_| true);
+        }
+        central_bank.execute()
+    }
+
+    /// The payments that the journal has booked and has not reversed, each with its number.
+    pub(super) async fn in_force(&self) -> Result<Vec<(usize, v1::StoredEntry)>, Unmet> {
+        let request = v1::ReadRequest { journal: JOURNAL.into(), from_seq: 1, ..Default::default() };
+        let all: Vec<_> =
+            self.connect().read(request).try_collect().await.map_err(blocked("reading the journal"))?;
+        let mut in_force: Vec<(usize, v1::StoredEntry)> = Vec::new();
+        for stored in all.into_iter().filter(|stored| stored.refused.is_none()) {
+            let Some(entry) = &stored.entry else { continue };
+            let payment =
+                entry.postings.first().and_then(|posting| self.promises.with_amount(posting.amount));
+            match (entry.kind(), payment) {
+                (Kind::Payment, Some(payment)) => in_force.push((payment, stored)),
+                (Kind::Reversal, Some(payment)) => {
+                    let at = in_force.iter().position(|(paid, _)| *paid == payment);
+                    in_force
+                        .remove(at.ok_or_else(|| format!("once: payment {payment} is given back twice"))?);
+                }
+                _ => {}
+            }
+        }
+        Ok(in_force)
+    }
+
+    async fn numbers_in_force(&self) -> Result<Vec<usize>, Unmet> {
+        Ok(self.in_force().await?.into_iter().map(|(payment, _)| payment).collect())
+    }
+
+    /// `claim` says why nothing may be missing, if that is so.
+    pub(super) async fn check_promises(&self, claim: Option<&str>) -> Result<(), Unmet> {
+        self.promises.check(&self.numbers_in_force().await?, claim)
+    }
+
+    /// After a verdict, the banks ask again, and the timers run.
+    pub(super) async fn resume_clearing(&mut self) -> Result<(), Unmet> {
+        self.lift_restrictions().await;
+        self.retry_requests(true).await?;
+        Box::pin(self.run_timer()).await?;
+        match Box::pin(self.deliver()).await? {
+            Some(why) => Err(blocked("a delivery")(why)),
+            None => Ok(()),
+        }
+    }
+
+    /// Settles and delivers what is left, and compares the banks' credits and cash with their promises.
+    pub(super) async fn close_house(&mut self) -> Result<(), Unmet> {
+        Box::pin(self.clear(Step::Final)).await?;
+        if let Some(why) = Box::pin(self.deliver()).await? {
+            return Err(blocked("the last delivery")(why));
+        }
+        self.collect()?;
+        let in_force = self.numbers_in_force().await?;
+        self.promises.check(&in_force, Some("the timers have run again"))?;
+        self.promises.check_end(&in_force, &self.clearing.credits())?;
+        let connection = self.connect();
+        let accounts = (&connection as &dyn Journals)
+            .accounts(JOURNAL)
+            .await
+            .map_err(blocked("reading the accounts"))?;
+        let check =
+            |bank| self.clearing.central_bank.check_bank(bank, "CNY", self.promises.net_of(bank), &accounts);
+        BANKS.into_iter().try_for_each(check)
+    }
+}
