@@ -68,10 +68,11 @@ impl Judge {
                 let outcomes = Some(Outcomes { then, now: Some(outcome_of(booked)) });
                 Verdict { outcomes, ..Verdict::new(Now::Conflict, Some(booked)) }
             }
-            // Its date means nothing.
+            // Its date means nothing, and it does not wait for the cut-off that opens that date.
             None => {
                 let moved = || v1::Entry { business_date: dates.open.clone(), ..entry.clone() };
-                Verdict { rebook: dates.is_closed_for(entry).then(moved), ..by_key }
+                let is_refused = dates.is_closed_for(entry) || entry.business_date > dates.open;
+                Verdict { rebook: is_refused.then(moved), ..by_key }
             }
         }
     }

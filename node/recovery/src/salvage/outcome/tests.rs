@@ -173,8 +173,10 @@ fn a_rejection_comes_back_and_is_never_taken_for_its_payment() {
         });
         assert_eq!(words.collect::<Vec<_>>().join(", "), expected, "{then:?}\n{now:?}");
     }
-    let late = verdicts(&[rejected], &[], "2026-01-06").remove(0);
-    assert_eq!((late.now, late.rebook.map(|it| it.business_date)), (Now::New, Some("2026-01-06".into())));
+    for open in ["2026-01-04", "2026-01-06"] {
+        let moved = verdicts(std::slice::from_ref(&rejected), &[], open).remove(0);
+        assert_eq!((moved.now, moved.rebook.map(|it| it.business_date)), (Now::New, Some(open.into())));
+    }
 }
 
 #[test]
