@@ -8,6 +8,7 @@ use std::collections::HashSet;
 
 use tercet_clearing::conversion::question_of;
 use tercet_datadir::salvage::Evidence;
+use tercet_ledger::records::is_waiver_key;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -46,6 +47,11 @@ const KEPT_BY_NAME: &str = "it is to be left out, but the journal has booked it.
 /// The journal and transaction of the entry with this name.
 pub(super) fn transaction_named(name: &str) -> Option<(String, String)> {
     name.split_once(':').map(|(journal, key)| (journal.to_owned(), transaction_of(key)))
+}
+
+/// The date of a decision, a waiver or a time-out means nothing, so it is booked on the open one without a question.
+fn has_meaningful_date(entry: &v1::Entry) -> bool {
+    question_of(entry).is_none() && !is_waiver_key(&entry.key) && !is_timeout(entry)
 }
 
 /// What people have decided.
@@ -202,12 +208,7 @@ impl Decisions {
                 return ask(old, &why, "");
             }
             (Some(entry), _) => (entry, Some("--accept")),
-            // The date of a decision or of a time-out means nothing.
-            (_, Some(entry))
-                if entry.key == old.entry.key && (question_of(entry).is_some() || is_timeout(entry)) =>
-            {
-                (entry, None)
-            }
+            (_, Some(entry)) if entry.key == old.entry.key && !has_meaningful_date(entry) => (entry, None),
             (_, Some(entry)) => (entry, (!self.rebook).then_some("--rebook")),
             _ if verdict.now == Now::New => (&old.entry, None),
             _ => return ask(old, &why, ""),
