@@ -154,7 +154,7 @@ impl Recovery<'_> {
         self.send_by(channel, &[payment]).await
     }
 
-    async fn pay_urgently(&mut self) -> Result<(), Unmet> {
+    pub(super) async fn pay_urgently(&mut self) -> Result<(), Unmet> {
         let payment = self.new_payments(1)[0];
         let Some(date) = self.open_date().await else {
             return self.send_by(Channel::Message, &[payment]).await;

@@ -1,6 +1,6 @@
 //! What the operator decides about the lost entries of the clearing house. The operator asks the payment's bank, and looks at the journal.
 //!
-//! Invariant: a decision that a salvage has reported is never given again, unless a salvage asks for it.
+//! Invariant: a decision that a salvage has recorded is never given again, unless a salvage asks for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -51,8 +51,9 @@ impl Notes {
         self.lines.insert(format!("{journal}:{key}"), line);
     }
 
-    pub(super) fn read_report(&mut self, report: &v1::SalvageReport) {
-        self.withdrawals.retain(|it| report.left.iter().all(|left| !left.entries.contains(&it.name)));
+    /// A salvage has recorded the withdrawn payments, except those that it has called `unknown`.
+    pub(super) fn keep_only(&mut self, unknown: &[String]) {
+        self.withdrawals.retain(|it| unknown.contains(&it.name));
     }
 
     /// Adds the withdrawn payments to an order, except those that salvage has called `unknown`.

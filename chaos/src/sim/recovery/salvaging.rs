@@ -29,6 +29,8 @@ use crate::sim::trace::Trace;
 struct Terminal<'a> {
     trace: &'a Trace,
     notes: &'a mut Notes,
+    /// The withdrawn payments that the order does not name.
+    unknown: &'a [String],
     lost_access: Option<String>,
 }
 
@@ -40,11 +42,11 @@ impl Output for Terminal<'_> {
                     self.lost_access = Some(toml.to_owned());
                 }
             }
+            Event::Decided => self.notes.keep_only(self.unknown),
             Event::Booked(tally) => tally.lines.iter().for_each(|line| self.notes.read_line(line)),
             Event::Reported { history, report, .. } => {
                 let (id, state) = (&history.stored.id, history.stored.state());
                 self.trace.event(format_args!("recovery: {id} is {state:?}: {report:?}"));
-                self.notes.read_report(report);
             }
             _ => {}
         }
@@ -241,8 +243,12 @@ impl Recovery<'_> {
             let _kept = self.load(&all, &mut salvage)?;
             let life = self.rng.random_range(0..400);
             let is_mortal = self.script.is_careless && self.rng.random_ratio(1, 4);
-            let mut terminal =
-                Terminal { trace: self.cluster.trace(), notes: &mut self.notes, lost_access: None };
+            let mut terminal = Terminal {
+                trace: self.cluster.trace(),
+                notes: &mut self.notes,
+                unknown: &unknown,
+                lost_access: None,
+            };
             let ended = tokio::select! {
                 biased;
                 () = connection.die_after(life), if is_mortal => None,

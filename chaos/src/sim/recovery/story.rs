@@ -261,7 +261,11 @@ impl Recovery<'_> {
             self.deny_key().await?;
         }
         self.trade(2, City).await;
-        Box::pin(self.work_and_settle(4)).await?;
+        Box::pin(self.work_and_settle(3)).await?;
+        // Nothing follows it that would make salvage ask about it.
+        if self.rng.random_ratio(1, 2) {
+            self.pay_urgently().await?;
+        }
         if self.script.mishap == Mishap::SurvivorFromCopy {
             self.pay(JOURNALS[0], Geo, PATIENT).await;
         }
