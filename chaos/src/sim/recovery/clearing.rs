@@ -243,7 +243,7 @@ impl Recovery<'_> {
             journal: JOURNAL.into(),
             session,
             currencies: vec!["CNY".into()],
-            instructions: Some(out.clone()).filter(|_| step != Step::Final),
+            instructions: (step != Step::Final).then(|| out.clone()),
             overrides: Overrides::vouching(&[], "the board has decided"),
             ..Default::default()
         };

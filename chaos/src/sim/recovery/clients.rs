@@ -257,6 +257,13 @@ impl Recovery<'_> {
         Ok(())
     }
 
+    /// Whether a payment is booked under the journal and key that this name has.
+    pub(super) async fn is_paid_as(&self, name: &str) -> Result<bool, Unmet> {
+        let (journal, key) = name.split_once(':').unwrap_or_default();
+        let stored = once::booked(&self.connect(), journal, key).await.map_err(blocked("a look-up"))?;
+        Ok(stored.and_then(|stored| stored.entry).is_some_and(|entry| entry.kind() == Kind::Payment))
+    }
+
     /// The amount and session of each payment in a journal.
     async fn booked(&self, journal: &str) -> Result<Vec<(i64, u32)>, Unmet> {
         let request = v1::ReadRequest { journal: journal.into(), from_seq: 1, ..Default::default() };

@@ -208,6 +208,9 @@ impl Recovery<'_> {
                 self.note(format_args!("salvage asks {question:?}"));
                 Box::pin(self.decide_for_house(question, &mut order)).await?;
             }
+        } else if self.told.paid_again.contains(entry) && self.is_paid_as(entry).await? {
+            // A second disaster has brought it back, and has lost the other one.
+            order.accept.push(entry.clone());
         } else if self.told.paid_again.contains(entry) {
             order.leave.push(entry.clone());
             order.reason = "paid again".into();
