@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use rand::RngExt;
 use tercet_clearing::ends::{close_entry, cutoff_entry};
 use tercet_clearing::overrides::{Doubt, Finding, Overrides};
-use tercet_clearing::{Context, Failure, Journals, deliver, once, settle};
+use tercet_clearing::{Context, Failure, Journals, Reads, deliver, once, settle};
 use tercet_proto::v1;
 use tercet_proto::v1::DurabilityClass;
 use tercet_proto::v1::account_rule::{Role, Status};
@@ -120,7 +120,7 @@ impl Recovery<'_> {
     /// Gives each bank its credit back, and lets a defaulter pay again. Returns whether any was restricted.
     pub(super) async fn lift_restrictions(&mut self) -> bool {
         let Ok(Ok(accounts)) =
-            timeout(self.patience(), (&self.connect() as &dyn Journals).accounts(JOURNAL)).await
+            timeout(self.patience(), (&self.connect() as &dyn Reads).accounts(JOURNAL)).await
         else {
             return false;
         };
@@ -216,7 +216,7 @@ impl Recovery<'_> {
         ended.await.map_err(blocked("ending a session"))?;
         for number in 1..=open.number {
             let session = connection.session(JOURNAL, number).await.map_err(blocked("reading a session"))?;
-            let positions = (&connection as &dyn Journals).positions(JOURNAL, number).await;
+            let positions = (&connection as &dyn Reads).positions(JOURNAL, number).await;
             let has_positions = !positions.map_err(blocked("reading the positions"))?.positions.is_empty();
             let is_settled = session.settlements.iter().any(|it| it.stage() == Stage::Final);
             if session.closed && !is_settled && (has_positions || self.taken(number).exists()) {
@@ -365,10 +365,8 @@ impl Recovery<'_> {
         self.promises.check(&in_force, Some("the timers have run again"))?;
         self.promises.check_end(&in_force, &self.clearing.credits())?;
         let connection = self.connect();
-        let accounts = (&connection as &dyn Journals)
-            .accounts(JOURNAL)
-            .await
-            .map_err(blocked("reading the accounts"))?;
+        let accounts =
+            (&connection as &dyn Reads).accounts(JOURNAL).await.map_err(blocked("reading the accounts"))?;
         let check =
             |bank| self.clearing.central_bank.check_bank(bank, "CNY", self.promises.net_of(bank), &accounts);
         BANKS.into_iter().try_for_each(check)

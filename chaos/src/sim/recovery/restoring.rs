@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use tercet_backup::{BackupError, ClusterId, EpochName, Memory, Repository, Store, Unit, View, Writer};
-use tercet_clearing::Journals;
+use tercet_clearing::Reads;
 use tercet_datadir::codec::CUTS;
 use tercet_datadir::rebirth::Builder;
 use tercet_recovery::restore::{self, InMemory, OldUnits, Request, Successor, Target, Through};
