@@ -198,8 +198,11 @@ impl Recovery<'_> {
         self.cluster.part(behind, &ahead, 1);
         self.cluster.clients_ask(&ahead);
         self.clearing.is_cut_off = behind.contains(&C1);
+        // Later, the leader refuses class `geo` at once.
         if self.script.instructs {
             self.pay(NETTED, Geo, Duration::from_millis(100)).await;
+        } else {
+            self.pay_urgently().await?;
         }
         if let Some(post) = post {
             self.pay_with(JOURNALS[0], post, City, PATIENT).await;
@@ -262,10 +265,6 @@ impl Recovery<'_> {
         }
         self.trade(2, City).await;
         Box::pin(self.work_and_settle(3)).await?;
-        // Nothing follows it that would make salvage ask about it.
-        if self.rng.random_ratio(1, 2) {
-            self.pay_urgently().await?;
-        }
         if self.script.mishap == Mishap::SurvivorFromCopy {
             self.pay(JOURNALS[0], Geo, PATIENT).await;
         }
