@@ -15,13 +15,13 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_settlement::context::Reads;
 use tercet_settlement::planning::assess::assess_stages;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::Silent;
 use super::off_the_workers;
 use super::reads::OwnReads;
-use crate::raft::runtime;
+use crate::raft::runtime::{self, watch};
 use crate::replica::Replica;
 use crate::requests::asker::Asker;
 use crate::requests::{Caller, ForwardBundle};
