@@ -27,7 +27,8 @@ pub(super) struct Replay {
     evidence: BTreeMap<GroupId, Evidence>,
     /// The segment of the last batch.
     segment: Option<u32>,
-    run: LostRun,
+    /// Number of batches lost since the last one that was applied. Their numbers may be unknown.
+    lost_in_a_row: u64,
     /// Number of batches lost with their tables since all groups were last named. They may have contained other groups.
     doubt: u64,
     /// Whether the log itself states this number.
@@ -35,14 +36,6 @@ pub(super) struct Replay {
     /// Whether two or more of them may have been adjacent. They could have contained both copies of a vote that is not known
     /// otherwise.
     doubts_votes: bool,
-}
-
-/// A run of adjacent lost batches.
-#[derive(Default)]
-struct LostRun {
-    /// The number after the last one, and the length of the run.
-    next: u64,
-    batches: u64,
 }
 
 #[derive(Default)]
@@ -88,6 +81,7 @@ impl Replay {
                 if intact { Place::Disk } else { Place::Faulty },
             )
         };
+        self.lost_in_a_row = 0;
         if self.segment != Some(header.segment) {
             self.segment = Some(header.segment);
             self.evidence.values_mut().for_each(|evidence| evidence.intact_votes = 0);
@@ -246,12 +240,11 @@ impl Replay {
         }
     }
 
-    /// Records that `count` batches, beginning with number `first`, were lost together with their tables.
-    pub(super) fn lost_batches(&mut self, first: u64, count: u64) {
-        let before = if self.run.next == first { self.run.batches } else { 0 };
-        self.run = LostRun { next: first.saturating_add(count), batches: before.saturating_add(count) };
+    /// Records that the next `count` batches were lost together with their tables.
+    pub(super) fn lost_batches(&mut self, count: u64) {
+        self.lost_in_a_row = self.lost_in_a_row.saturating_add(count);
         // The copies of a vote are in two adjacent batches, so a single lost batch cannot have contained both.
-        let pair = self.run.batches >= 2;
+        let pair = self.lost_in_a_row >= 2;
         (self.doubt, self.doubt_is_stated) = (self.doubt.saturating_add(count).min(NUMBER_LIMIT - 1), false);
         self.doubts_votes |= pair;
         for (group, log) in &mut self.groups {

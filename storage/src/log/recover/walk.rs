@@ -293,7 +293,7 @@ impl<'a> Walk<'a> {
                 self.replay.apply(&batch.header, rows, &batch.bytes, &tampered);
                 self.records += rows.len() as u64;
             }
-            None => self.lose(batch.header.number, 1),
+            None => self.lose(1),
         }
         self.batches += 1;
         self.durable_mark = self.durable_mark.max(batch.header.durable_mark);
@@ -303,9 +303,9 @@ impl<'a> Walk<'a> {
         self.last = Some(batch.header);
     }
 
-    fn lose(&mut self, first: u64, batches: u64) {
+    fn lose(&mut self, batches: u64) {
         self.lost_batches += batches;
-        self.replay.lost_batches(first, batches);
+        self.replay.lost_batches(batches);
     }
 
     /// Classifies the content of a place, compared with the batch that should be there.
@@ -516,7 +516,7 @@ impl<'a> Walk<'a> {
     ) {
         let segment = self.files.get(here.0).map_or(0, |file| file.number);
         if lost > 0 {
-            self.lose(self.expected.unwrap_or(0), lost);
+            self.lose(lost);
         }
         self.findings.push(Finding {
             segment,

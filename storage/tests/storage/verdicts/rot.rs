@@ -125,6 +125,31 @@ pub(super) fn several_segments() -> SimDisk {
 }
 
 #[test]
+fn a_vote_whose_copies_began_the_oldest_segment_is_reported_as_lost() {
+    let disk = several_segments();
+    let mut stepped = Stepped::open(&disk, small()).unwrap();
+    stepped.log.append(1, records(80..83, 1, 100), ignore()).unwrap();
+    stepped.log.purge(1, point(79, 1), ignore()).unwrap();
+    stepped.confirm();
+    stepped.confirm();
+    drop(stepped);
+    // An opening removes the segments that are no longer needed.
+    Stepped::open(&disk, small()).unwrap().confirm();
+    let found = batches(&disk);
+    assert!(found[0].number > 1 && found.iter().all(|it| it.segment == found[0].segment), "{found:?}");
+    let (header, table) = (20, tercet_storage::format::HEADER_BYTES + 1);
+    for places in [[header, header], [header, table], [table, header], [table, table]] {
+        let disk = disk.power_loss(1, PowerLoss::LosesAll);
+        for (batch, place) in found.iter().zip(places) {
+            disk.damage(batch.segment, |bytes| bytes[at(batch) + place] ^= 1);
+        }
+        let report = Stepped::open(&disk, small()).unwrap().report;
+        let is_reported = report.quarantined.iter().any(|(_, lost)| lost.contains(&LostRecord::Vote));
+        assert!(is_reported, "{places:?}: {report:?}");
+    }
+}
+
+#[test]
 fn confirmed_rot_in_a_sealed_segment() {
     // The last batch of a segment: no later batch needs to state it durable, the next segment's existence does. Made by
     // damaging a segment's unused end.
