@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::house::{files_in, typed};
+use super::gateway::files_in;
+use super::house::typed;
 
 pub(super) const A: &str = "AAAACNBJ";
 pub(super) const B: &str = "BBBBCNSH";

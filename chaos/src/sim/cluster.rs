@@ -1,5 +1,7 @@
 //! The simulated nodes in three zones, five or six of which vote, and operations on all of them.
 
+mod restored;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -86,18 +88,6 @@ impl Cluster {
         trace: Arc<Trace>,
     ) -> anyhow::Result<Self> {
         Ok(Self::with_identity(plan, archive, trace, CLUSTER, plan.topology()?))
-    }
-
-    /// The nodes of a cluster with another name and id, which a restore can fill. The witness judges nothing there, because it has not
-    /// seen their logs grow.
-    pub(super) fn successor(&self, plan: &Plan, archive: &ArchivePlan) -> anyhow::Result<Self> {
-        let cluster_id = self.common.cluster_id.map(|byte| byte + 1);
-        let mut topology = plan.topology()?;
-        topology.cluster.name = format!("restored-{}", cluster_id[0]);
-        let successor =
-            Self::with_identity(plan, archive, self.common.net.trace_handle(), cluster_id, topology);
-        successor.common.witness.suspend();
-        Ok(successor)
     }
 
     fn with_identity(
@@ -273,25 +263,6 @@ impl Cluster {
             self.make_journal(journal, self.class).await?;
         }
         Ok(())
-    }
-
-    /// Starts the voters of a restored cluster, and registers them.
-    pub(super) async fn start_restored(&self) -> Result<(), Unmet> {
-        let voters = self.first_voters();
-        self.clients_ask(&voters);
-        for node in self.nodes.iter().filter(|node| voters.contains(&node.id)) {
-            node.start().await.map_err(|why| format!("start: {why}"))?;
-        }
-        let registered = timeout(FORMING, async {
-            for node_id in voters {
-                let registered =
-                    Registered { incarnation: FIRST_INCARNATION, level: SPOKEN, ..Registered::default() };
-                while !self.propose(&Command::RegisterNode { node_id, registered }).await {
-                    sleep(POLL).await;
-                }
-            }
-        });
-        registered.await.map_err(|_| format!("the restored cluster does not serve in {FORMING:?}"))
     }
 
     /// Proposes a level, and returns whether that is carried out.

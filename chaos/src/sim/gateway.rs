@@ -1,12 +1,11 @@
 //! A bank's gateway. It takes files in the order of their numbers, and drops a number or a MsgId that it has had.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tercet_iso20022::read::read_xml;
 
 use super::cluster::Unmet;
-use super::house::files_in;
 
 /// The payee, the UETR, the currency and the amount.
 pub(super) type Credit = (String, String, String, i64);
@@ -90,4 +89,14 @@ impl Gateway {
     pub(super) fn credits(&self) -> impl Iterator<Item = &Credit> {
         self.credits.iter().map(|(_, credit)| credit)
     }
+}
+
+/// The files in a folder by name, without hidden ones. A folder that does not exist has none.
+pub(super) fn files_in(folder: &Path) -> Vec<(String, PathBuf)> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut files: Vec<_> =
+        entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())).collect();
+    files.retain(|(name, _)| !name.starts_with('.'));
+    files.sort();
+    files
 }

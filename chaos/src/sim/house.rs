@@ -281,16 +281,6 @@ pub(super) fn typed(amount: i64) -> String {
     format!("{}.{:02}", amount / 100, amount % 100)
 }
 
-/// The files in a folder by name, without hidden ones. A folder that does not exist has none.
-pub(super) fn files_in(folder: &Path) -> Vec<(String, PathBuf)> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut files: Vec<_> =
-        entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())).collect();
-    files.retain(|(name, _)| !name.starts_with('.'));
-    files.sort();
-    files
-}
-
 #[cfg(test)]
 mod tests {
     #[test]

@@ -89,6 +89,7 @@ const LAYERS: &[&str] = &[
     "copy_on_write",
     "placement",
     "records",
+    "left_out",
     "ledger/identity",
     "floors",
     "conversion",

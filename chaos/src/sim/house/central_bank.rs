@@ -10,12 +10,13 @@ use tercet_clearing::records::{CLAIM, SHARE};
 use tercet_iso20022::read::read_xml;
 use tercet_proto::v1;
 
+use super::FUND;
 use super::banks::Banks;
 use super::opening::HOUSE;
 use super::script::{BANKS, Script, weights};
 use super::waterfall::{Amounts, LatePayment, Loss, Waterfall, add};
-use super::{FUND, files_in};
 use crate::sim::cluster::Unmet;
+use crate::sim::gateway::files_in;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::sim) enum Purpose {

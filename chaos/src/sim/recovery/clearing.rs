@@ -24,10 +24,11 @@ use super::clients::PATIENT;
 use super::endings::NEXT_DATE;
 use super::{Recovery, blocked};
 use crate::sim::cluster::Unmet;
+use crate::sim::gateway::files_in;
 use crate::sim::gateway::{Credit, Gateway};
 use crate::sim::house::central_bank::{CentralBank, Transfer};
 use crate::sim::house::opening::{HOUSE, declare, entry, rule, wide_cap};
-use crate::sim::house::{files_in, typed};
+use crate::sim::house::typed;
 use crate::sim::transfer::Bank;
 
 /// The steps of a settlement, in their order.

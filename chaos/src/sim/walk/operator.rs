@@ -14,7 +14,7 @@ use super::channels::{Channel, File};
 use super::oracle::E;
 use super::{JOURNAL, Step, Walk, date_of, failed};
 use crate::sim::bank_files::{B, agent_of, amount_of, collect_credits};
-use crate::sim::house::files_in;
+use crate::sim::gateway::files_in;
 use crate::sim::house::opening::{HOUSE, rule, wide_cap};
 use crate::sim::transfer::Bank;
 
