@@ -1,6 +1,6 @@
 //! The Prometheus metrics of one node.
 //!
-//! Invariant: every node has its own registry, because `dev` runs five nodes in one process.
+//! Invariant: every node has its own registry, because `dev` runs several nodes in one process.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

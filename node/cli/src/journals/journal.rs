@@ -88,7 +88,7 @@ Examples:
   tercet journal amend --journal interbank --class geo --dry-run
 
 Only the time-out can be changed again.
-A journal has at most 16 currencies. If all is so already, nothing is appended.")]
+A journal has at most 16 currencies. If all is so already, nothing is appended, except the first --hold-timeout after a takeover or a restore.")]
 pub(crate) struct AmendArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
