@@ -128,15 +128,16 @@ pub(super) fn several_segments() -> SimDisk {
 fn a_vote_whose_copies_began_the_oldest_segment_is_reported_as_lost() {
     let disk = several_segments();
     let mut stepped = Stepped::open(&disk, small()).unwrap();
-    stepped.log.append(1, records(80..83, 1, 100), ignore()).unwrap();
-    stepped.log.purge(1, point(79, 1), ignore()).unwrap();
-    stepped.confirm();
-    stepped.confirm();
+    for index in 80..90 {
+        stepped.log.append(1, records(index..index + 1, 1, 100), ignore()).unwrap();
+        stepped.settle();
+    }
+    stepped.log.purge(1, point(88, 1), ignore()).unwrap();
+    // The segments that are no longer needed go one by one.
+    (0..20).for_each(|_| stepped.confirm());
     drop(stepped);
-    // An opening removes the segments that are no longer needed.
-    Stepped::open(&disk, small()).unwrap().confirm();
     let found = batches(&disk);
-    assert!(found[0].number > 1 && found.iter().all(|it| it.segment == found[0].segment), "{found:?}");
+    assert!(found[0].number > 1 && found.iter().all(|it| it.segment == found[0].segment));
     let (header, table) = (20, tercet_storage::format::HEADER_BYTES + 1);
     for places in [[header, header], [header, table], [table, header], [table, table]] {
         let disk = disk.power_loss(1, PowerLoss::LosesAll);
