@@ -306,6 +306,8 @@ impl Outbox for Folder {
         if let Some((number, mark)) = plan {
             let path = self.own.join(PLANS);
             let file = durable::open(&path, Access::Ordinary, OFlags::WRONLY).map_err(at(&path))?;
+            // Higher numbers are those of a lost history. If they stayed, every later run would ask for the banks' last files.
+            file.set_len(number * MARK_BYTES as u64).map_err(at(&path))?;
             put_marks(&file, number, &mark).and_then(|()| durable::close(file)).map_err(at(&path))?;
         }
         self.seal(progress)?;

@@ -205,7 +205,8 @@ impl Run<'_> {
         let Some(latest) = self.latest.clone() else { return Ok(()) };
         let lacking = self.lacking(plans).await?;
         if lacking.has_unplanned {
-            let why = "some of the files that the banks lack were written before the journal recorded them, so only that outbox has them. If that is lost";
+            let why = "some of the files that the banks lack were written before the journal recorded them, so only that outbox has them. \
+                       If they still lie there, let the banks collect them, and name their last files again. If they are lost";
             return Err(Self::unwritable(why, &lacking));
         }
         let first_lacked = lacking.first.as_ref().map_or(latest.number + 1, |first| first.number);

@@ -15,7 +15,7 @@ pub(super) trait Outbox: Send + Sync {
     /// Whether the entry that was delivered at a seq, from 1, had this chain hash.
     fn has_delivered(&self, seq: u64, hash: &[u8]) -> Result<bool, Failure>;
 
-    /// The highest number of a plan that it has followed.
+    /// The number of the last plan that it has followed.
     fn last_plan(&self) -> Result<u64, Failure>;
 
     /// Whether it has followed this very plan.
