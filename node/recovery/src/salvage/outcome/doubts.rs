@@ -19,6 +19,13 @@ use super::{
 };
 use crate::salvaged::now::{Dates, Now};
 
+const OTHER_POSITIONS: &str =
+    "its session holds other payments now, so the instructions differ from those that were sent";
+
+/// A session is prepared only once, so no command instructs a difference afterwards.
+const PREPARED_OTHERWISE: &str = "If `settle prepare --sent` has instructed the difference to the present positions, transfer nothing more. \
+     Otherwise no command does: have the central bank correct its transfers to those positions. Then leave it out";
+
 /// A POST's own references, with its hold's in place of those that it lacks.
 pub(super) fn inherit(own: Option<&v1::References>, hold: Option<&v1::References>) -> Option<v1::References> {
     let (Some(own), Some(hold)) = (own, hold) else { return own.or(hold).cloned() };
@@ -196,11 +203,13 @@ impl Judge {
     ) -> Verdict {
         let entry = &old.entry;
         if matches!(entry.body, Some(Body::Settlement(_) | Body::DaySeal(_))) {
-            let why = "its session holds other payments now, so the instructions differ from those that were sent. Have the difference transferred";
             let is_there =
                 holders.booked().and_then(|it| it.entry.as_ref()).is_some_and(|it| it.kind == entry.kind);
-            let now = if is_there { Now::Present } else { verdict.now };
-            return Verdict { now, why: holders.has_other_positions.then(|| why.to_owned()), ..verdict };
+            let (now, why) = match is_there {
+                true => (Now::Present, format!("{OTHER_POSITIONS}. {PREPARED_OTHERWISE}")),
+                false => (verdict.now, OTHER_POSITIONS.to_owned()),
+            };
+            return Verdict { now, why: holders.has_other_positions.then_some(why), ..verdict };
         }
         if holders.is_unreadable {
             return Verdict::doubt(
