@@ -49,6 +49,8 @@ pub(super) struct Clearing {
     serial: u32,
     /// The number of the outbox that is in use.
     outbox: u32,
+    /// The number of the last outbox in which the banks have found files.
+    collected_from: Option<u32>,
     /// Whether there was a disaster since the banks were asked for their last files.
     must_ask: bool,
     gateways: BTreeMap<Bank, Gateway>,
@@ -60,6 +62,10 @@ impl Clearing {
     pub(super) fn next_serial(&mut self) -> u32 {
         self.serial += 1;
         self.serial
+    }
+
+    fn ask_for_last_files(&mut self) -> BTreeMap<String, u64> {
+        BANKS.map(|bank| (String::from(bank), self.gateways.entry(bank).or_default().tell_last_file())).into()
     }
 
     fn credits(&self) -> Vec<Credit> {
@@ -141,6 +147,7 @@ impl Recovery<'_> {
     pub(super) fn interrupt_clearing(&mut self) {
         self.clearing.is_cut_off = false;
         self.clearing.must_ask = true;
+        self.notes.forget_steps();
         if self.rng.random() {
             self.clearing.outbox += 1;
             self.count("outboxes lost");
@@ -160,23 +167,18 @@ impl Recovery<'_> {
             ..Default::default()
         };
         if self.clearing.must_ask {
-            let ask =
-                |bank| (String::from(bank), self.clearing.gateways.entry(bank).or_default().tell_last_file());
-            order.last_files = BANKS.map(ask).into();
+            order.last_files = self.clearing.ask_for_last_files();
         }
         let context = Context { journals: &connection, host: &connection };
         let ended = loop {
             let failure = match timeout(self.patience(), Box::pin(deliver::deliver(context, &order))).await {
-                Ok(Ok(delivered)) => break delivered.ended,
-                Ok(Err(failure)) => failure,
+                Ok(Ok(deliver::Delivered { ended: Ok(()), .. })) => break Ok(()),
+                Ok(Ok(deliver::Delivered { ended: Err(failure), .. }) | Err(failure)) => failure,
                 Err(_) => break Err(Failure::failed("it was killed")),
             };
-            let seq = failure.refusal.as_ref().and_then(|refusal| refusal.metadata.get("seq")?.parse().ok());
-            if seq.is_none() || seq == order.void_from {
+            if !self.take_advice(&failure.message, &mut order)? {
                 break Err(failure);
             }
-            self.count("deliveries taken back");
-            order.void_from = seq;
         };
         self.clearing.must_ask &= ended.is_err();
         self.note(format_args!("a delivery ends with {:?}", ended.as_ref().map_err(|it| &it.message)));
@@ -186,6 +188,38 @@ impl Recovery<'_> {
         Ok(ended.err().map(|failure| failure.message))
     }
 
+    /// Does what the message of a failed delivery says. Returns false if it says nothing that has not been tried.
+    fn take_advice(&mut self, message: &str, order: &mut deliver::Order) -> Result<bool, Unmet> {
+        if message.contains("--adopt makes it the one that counts") && !order.adopts {
+            if self.clearing.collected_from == Some(self.clearing.outbox) {
+                self.count("outboxes adopted");
+                order.adopts = true;
+            } else {
+                self.count("outboxes put aside");
+                self.clearing.outbox += 1;
+                (order.out, order.last_files) = (self.outbox(), self.clearing.ask_for_last_files());
+            }
+            return Ok(true);
+        }
+        if message.contains("let the banks collect them") {
+            self.collect()?;
+            let named = std::mem::replace(&mut order.last_files, self.clearing.ask_for_last_files());
+            if named != order.last_files {
+                self.count("files collected late");
+                order.void_from = None;
+                return Ok(true);
+            }
+        }
+        let named = message.split_once("`--void-from ").and_then(|(_, rest)| rest.split_once('`'));
+        let seq = named.and_then(|(seq, _)| seq.parse().ok());
+        if seq.is_none() || seq == order.void_from {
+            return Ok(false);
+        }
+        self.count("deliveries taken back");
+        order.void_from = seq;
+        Ok(true)
+    }
+
     fn outbox(&self) -> PathBuf {
         self.folder.join(format!("outbox-{}", self.clearing.outbox))
     }
@@ -193,6 +227,9 @@ impl Recovery<'_> {
     fn collect(&mut self) -> Result<(), Unmet> {
         let outbox = self.outbox();
         for bank in BANKS {
+            if !files_in(&outbox.join(bank)).is_empty() {
+                self.clearing.collected_from = Some(self.clearing.outbox);
+            }
             self.clearing.gateways.entry(bank).or_default().collect(bank, &outbox)?;
         }
         for (.., amount) in self.clearing.credits() {

@@ -39,7 +39,7 @@ pub(super) struct Notes {
     lines: BTreeMap<String, Value>,
     /// The names that the operator has left out.
     left: BTreeSet<String>,
-    /// The names of the steps that the operator has taken by hand.
+    /// The names of the steps that the operator has taken by hand since the last disaster.
     repeated: BTreeSet<String>,
 }
 
@@ -49,6 +49,11 @@ impl Notes {
         let [journal, key] =
             [&line["salvage"]["journal"], &line["entry"]["key"]].map(|it| it.as_str().unwrap_or_default());
         self.lines.insert(format!("{journal}:{key}"), line);
+    }
+
+    /// A disaster may have lost the steps that were taken by hand.
+    pub(super) fn forget_steps(&mut self) {
+        self.repeated.clear();
     }
 
     /// A salvage has recorded the withdrawn payments, except those that it has called `unknown`.

@@ -208,7 +208,8 @@ impl Recovery<'_> {
                 self.note(format_args!("salvage asks {question:?}"));
                 Box::pin(self.decide_for_house(question, &mut order)).await?;
             }
-        } else if self.told.paid_again.contains(entry) && self.is_paid_as(entry).await? {
+        } else if flag == "--accept" && self.told.paid_again.contains(entry) && self.is_paid_as(entry).await?
+        {
             // A second disaster has brought it back, and has lost the other one.
             order.accept.push(entry.clone());
         } else if self.told.paid_again.contains(entry) {
@@ -222,6 +223,10 @@ impl Recovery<'_> {
             self.prepare().await?;
         } else if flag == "--accept" && (self.told.was_instructed(entry) || may_be_shown) {
             order.accept.push(entry.clone());
+        } else if why.contains("had timed out, and has been paid since") && self.has_given_up {
+            // The hold has timed out while the disk with its POST was written off.
+            order.leave.push(entry.clone());
+            order.reason = "the payer is told".into();
         } else if flag == "--rebook" && self.has_given_up {
             order.rebook = true;
         } else if !self.gather(all, history) {
