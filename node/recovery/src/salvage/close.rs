@@ -21,7 +21,7 @@ use super::book::{Missing, book, missing};
 use super::changes::{Change, lost_changes, names_change};
 use super::coverage::Coverage;
 use super::decide::{Decisions, transaction_named, was_passed_over};
-use super::leave::{Flags, Lost, is_same_decision};
+use super::leave::{Flags, Lost, is_same_decision, spare};
 use super::order::Order;
 use super::output::{Event, Output};
 use super::sources::{Replayed, left_in_old_logs, left_out, lost_records};
@@ -220,6 +220,11 @@ impl<'a> Run<'a> {
             rebook: self.order.rebook,
             flags: self.flags.clone(),
             leave: owners.into_iter().flat_map(|owner| self.left(owner)).collect(),
+            of_earlier: if branch.source.owner == owner {
+                Vec::new()
+            } else {
+                self.left(branch.source.owner)
+            },
             is_dropped: self.all[branch.source.owner].has_target() && !self.order.after_target,
             ..Default::default()
         }
@@ -393,7 +398,14 @@ impl<'a> Run<'a> {
         let in_old_logs = left_in_old_logs(&self.all[owner], self.branches);
         for mut left in std::mem::take(&mut report.left) {
             let is_in_old_log = in_old_logs.iter().any(|lost| is_same_decision(lost, &left));
-            tally.accepted.iter().for_each(|accepted| self.flags.amend(&mut left, accepted, is_in_old_log));
+            for accepted in &tally.accepted {
+                // A lost tombstone has the name of its entry, and stays left out.
+                if self.flags.accepts_by_name(&accepted.name) && tally.left.contains(&accepted.name) {
+                    spare(&mut left, accepted);
+                } else {
+                    self.flags.amend(&mut left, accepted, is_in_old_log);
+                }
+            }
             if !left.entries.is_empty() && !report.left.contains(&left) {
                 report.left.push(left);
             }

@@ -61,6 +61,8 @@ pub(super) struct Decisions {
     pub(super) flags: Flags,
     /// The recorded decisions, with those of this run.
     pub(super) leave: Vec<Left>,
+    /// Those of them that are about an earlier history. Only its own salvage asks about what is booked again, and can record the answer.
+    pub(super) of_earlier: Vec<Left>,
     /// A restore has dropped these entries on purpose, and nobody has asked for them.
     pub(super) is_dropped: bool,
     /// The salvage that closed the history had more disks, which may have shown that a `possible` entry was not acknowledged.
@@ -143,9 +145,12 @@ impl Decisions {
         let (is_accepted, is_named) = (self.accepts(old), self.flags.accepts_by_name(&lost.name));
         let is_there = verdict.is_moot || is_present && verdict.why.is_none();
         let is_left_by_name = self.leave.iter().any(|left| names(left, &lost.name));
-        let is_left = self.leaves(&lost) && self.leave.iter().any(|left| covers(left, &lost));
+        // An overtaken rejection cannot be booked, so an `--accept` of its name is meant for the entry that has its key.
+        let is_left = self.leaves(&lost) && self.leave.iter().any(|left| covers(left, &lost))
+            || is_left_by_name && is_rejection(&old.entry) && verdict.is_in_force;
+        let mut own = self.leave.iter().filter(|left| !self.of_earlier.contains(left));
         let is_back = verdict.is_in_force
-            && self.leave.iter().any(|left| concerns(left, &lost) && !spares(left, &lost.name))
+            && own.any(|left| concerns(left, &lost) && !spares(left, &lost.name))
             && self.flags.keeping(&lost).is_none();
         if is_back && is_there {
             let why = if old.entry.kind() == Kind::Account { CHANGED_AGAIN } else { BOOKED_AGAIN };

@@ -91,6 +91,13 @@ pub(super) fn spares(left: &Left, name: &str) -> bool {
     left.entries.iter().filter_map(|text| text.strip_prefix(UNLESS)).any(|pattern| matches(pattern, name))
 }
 
+/// Notes in a decision that this entry may stay, because it is booked again.
+pub(super) fn spare(left: &mut Left, lost: &Lost) {
+    if concerns(left, lost) && !spares(left, &lost.name) {
+        left.entries.push(format!("{UNLESS}{}", lost.name));
+    }
+}
+
 /// Whether two records are of one decision, whatever was accepted afterwards.
 pub(super) fn is_same_decision(one: &Left, other: &Left) -> bool {
     let [one, other] = [one, other].map(|left| {

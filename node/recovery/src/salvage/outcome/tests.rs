@@ -399,6 +399,8 @@ fn what_must_not_be_booked_uses_up_its_key_and_only_its_name_takes_that_back() {
         // A second disaster has lost the tombstone.
         (&left, None, dropped(), "book p"),
         (&left, Some(&paid), Decisions::default(), "ask "),
+        (&left, Some(&paid), Decisions { flags: flags("j:p"), ..leave("j:p") }, "Leave"),
+        (&paid, Some(&paid), Decisions { of_earlier: leave("j:p").leave, ..leave("j:p") }, "Present"),
     ] {
         assert_eq!(
             action_on(old(then), now.cloned(), &decisions),
