@@ -82,11 +82,13 @@ impl<'a> Run<'a> {
         for owner in chosen.iter().copied() {
             self.added[owner] = self.new_decisions(owner)?;
         }
-        let with_lost_ends: Vec<usize> = (0..self.all.len())
-            .filter(|owner| self.has_lost_ends(*owner) || self.ends_presumption(*owner))
+        let challenged: Vec<usize> = (0..self.all.len())
+            .filter(|owner| {
+                self.has_lost_ends(*owner) || self.ends_presumption(*owner) || self.has_lost_decisions(*owner)
+            })
             .collect();
         let has_added = |owner: &usize| self.all[*owner].is_tracked && !self.added[*owner].is_empty();
-        for owner in (0..self.all.len()).filter(|owner| has_added(owner) || with_lost_ends.contains(owner)) {
+        for owner in (0..self.all.len()).filter(|owner| has_added(owner) || challenged.contains(owner)) {
             self.open_again(owner, 0).await?;
         }
         if chosen.iter().any(has_added) {
@@ -100,7 +102,7 @@ impl<'a> Run<'a> {
                 unfinished += u64::from(!is_done.map_err(|error| Error::Interrupted(Box::new(error)))?);
                 continue;
             }
-            unfinished += u64::from(history.is_open() || with_lost_ends.contains(&owner));
+            unfinished += u64::from(history.is_open() || challenged.contains(&owner));
             let left = self.left(owner).into_iter().flat_map(|left| left.entries);
             held_back.extend(left.filter_map(|name| transaction_named(&name)));
         }
@@ -180,6 +182,12 @@ impl<'a> Run<'a> {
             !is_salvaged(&history.stored, end) && !history.stored.ends.iter().any(|known| known.is_same(end))
         };
         history.is_tracked && lost_records(history, self.branches).flat_map(|lost| &lost.ends).any(is_lost)
+    }
+
+    /// Whether a later disaster has lost a decision about this history. What that leaves out may have been booked since.
+    fn has_lost_decisions(&self, owner: usize) -> bool {
+        let history = &self.all[owner];
+        history.is_tracked && left_out(history, self.branches).len() > history.report().left.len()
     }
 
     /// Whether a history is presumed complete, and one of its logs speaks against that.
