@@ -204,7 +204,10 @@ impl Recovery<'_> {
         } else if questions.iter().any(|question| question.flag == "--after-target") {
             // The wrong entries are among the withdrawn ones.
         } else if questions.iter().any(|question| is_of_house(&question)) {
-            for question in questions.iter().filter(is_of_house) {
+            // These may be gone once the later history is decided.
+            let follows = |question: &&Pending| question.why.starts_with("a later history has it, too");
+            let only_follow = questions.iter().filter(is_of_house).all(|question| follows(&question));
+            for question in questions.iter().filter(is_of_house).filter(|it| only_follow || !follows(it)) {
                 self.note(format_args!("salvage asks {question:?}"));
                 Box::pin(self.decide_for_house(question, &mut order)).await?;
             }
