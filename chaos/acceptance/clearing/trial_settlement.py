@@ -218,8 +218,8 @@ def continue_clearing(j: Journal, survivor: Any) -> None:
     """The runbook's commands write the same files again on a standby."""
     j.node = survivor
     standby = ("--out", "standby/", "--last-file", "AAAACNBJ=1,BBBBCNSH=0", "--class", "city")
-    # The runbook delivers after the salvage. Here the waiver takes a seq.
-    assert_shown("tercet deliver", j.on_terminal("deliver", *standby, *anyway("open-recovery")), {"at seq 13": "at seq 12"})
+    # The runbook delivers after the salvage. Here the waiver takes a seq, and so does the record of what the banks have.
+    assert_shown("tercet deliver", j.on_terminal("deliver", *standby, *anyway("open-recovery")), {"at seq 14": "at seq 12"})
     assert j.files("standby/BBBBCNSH") == j.files("outbox/BBBBCNSH")
     assert_shown("settle prepare", j.on_terminal("settle", "prepare", 1, "--out", "rtgs/"))
     assert j.files("rtgs") == j.files("sent")
