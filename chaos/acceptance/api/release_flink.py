@@ -15,7 +15,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ALONE, CITY, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, grant, wait_for
+from kit import ALONE, CITY, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, grant, run_tercet, wait_for
 from kit.flink import Flink
 from kit.protocol import CREDIT, DEBIT, HOLD, POST, REVERSAL
 from kit.takeover import lose_the_city
@@ -105,7 +105,7 @@ def check_sums(node, out):
         by_minute[minute, bank] += int(amount)
         by_bank[bank, currency] += int(amount)
     for name in JOURNALS:
-        said = node.says("balance", "--journal", name, "--json")
+        said = run_tercet("balance", "--journal", name, "--json", "--endpoint", node.endpoint).stdout
         for balance in map(json.loads, said.splitlines()):
             balances[balance["account"], balance["currency"]] += int(balance["debits"])
         for one in stored[name]:

@@ -103,7 +103,7 @@ def recompute(node, file):
     program = file.with_name("certificate.py")
     program.write_text(re.search(r"```python certificate\n(.*?)```", page, re.S).group(1), encoding="utf-8")
     journal, entries = file.with_name("journal.json"), file.with_name("entries.ndjson")
-    journal.write_text(node.command("journal", "show", "j", "--json")[1])
+    journal.write_bytes(subprocess.check_output([TERCET, "journal", "show", "j", "--json", "--endpoint", node.endpoint]))
     with open(entries, "w", encoding="utf-8") as out:
         subprocess.run([TERCET, "read", "--journal", "j", "--endpoint", node.endpoint], stdout=out, check=True)
     check = lambda: subprocess.run([sys.executable, program, file, journal, entries], capture_output=True, text=True)

@@ -10,6 +10,7 @@ pub(crate) mod doubted;
 pub(crate) mod drills;
 pub mod exit;
 pub(crate) mod frozen;
+pub(crate) mod incomplete;
 pub(crate) mod key_args;
 pub(crate) mod listing;
 pub(crate) mod machine;

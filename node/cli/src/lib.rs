@@ -33,6 +33,7 @@ pub use cluster::topology::zone_and_site_losses;
 pub use cluster::{console, status, verify};
 use cluster::{health, init, level, member, policy, switchover, topology, transfer};
 pub use common::connect::parse_timeout;
+use common::incomplete::noting_recovery;
 pub use common::{exit, offload_args, output, sample};
 use exit::Failure;
 use journals::{account, append, entry, export, find, hold, pay, read};
@@ -205,22 +206,38 @@ async fn dispatch(verb: Verb) -> Result<(), Failure> {
         Verb::Append(args) => append::append(args).await,
         Verb::Import(args) => import::import(args).await,
         Verb::Deliver(args) => Box::pin(deliver::deliver(args)).await,
-        Verb::Read(args) => read::read(args).await,
+        Verb::Read(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| read::read(client, args)).await
+        }
         Verb::Tail(args) => read::tail(args).await,
-        Verb::Export(args) => Box::pin(export::export(args)).await,
-        Verb::Balance(args) => balance::balance(args).await,
+        Verb::Export(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| export::export(client, args)).await
+        }
+        Verb::Balance(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| balance::balance(client, args)).await
+        }
         Verb::Account(command) => account::account(command).await,
         Verb::Hold(command) => hold::hold(command).await,
         Verb::Reverse(args) => reverse::reverse(args).await,
         Verb::Calendar(command) => Box::pin(calendar::calendar(command)).await,
         Verb::Session(command) => day::session(command).await,
         Verb::Day(command) => day::day(command).await,
-        Verb::Positions(args) => positions::positions(args).await,
+        Verb::Positions(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| positions::positions(client, args)).await
+        }
         Verb::Settle(command) => settle::settle(command).await,
-        Verb::Statement(args) => Box::pin(statement::statement(args)).await,
-        Verb::Reconcile(args) => Box::pin(reconcile::reconcile(args)).await,
-        Verb::Find(args) => Box::pin(find::find(args)).await,
-        Verb::Entry(args) => Box::pin(entry::entry(args)).await,
+        Verb::Statement(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| statement::statement(client, args)).await
+        }
+        Verb::Reconcile(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| reconcile::reconcile(client, args)).await
+        }
+        Verb::Find(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| find::find(client, args)).await
+        }
+        Verb::Entry(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| entry::entry(client, args)).await
+        }
         Verb::Prove(args) => Box::pin(prove::prove(args)).await,
         Verb::Pack(command) => Box::pin(pack::pack(command)).await,
         Verb::Switchover(args) => switchover::switchover(args).await,

@@ -45,6 +45,7 @@ notices! {
     SpareKey "spare-key" "One of several keys is missing or does not fit. Another one opens the data, or the command fails.",
     Context "context" "It is about the file of contexts on this machine, and nothing is sent to a cluster.",
     SeveralMoments "several-moments" "Each row is right as of its own seq, and the output says so. No step is decided from a listing.",
+    NotSalvaged "not-salvaged" "The answer is right for the entries that the journal has. Steps that need the lost ones stop at the doubt `open-recovery`.",
 
     // Journals, accounts and payments.
     CurrencyNickname "currency-nickname" "A payment in a currency that the journal lacks is refused, and the ISO code can still be added.",

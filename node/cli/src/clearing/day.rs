@@ -21,6 +21,7 @@ use self::doubts::{CalendarArg, CareArgs, Outlook, Timed};
 use crate::common::books::open_late_session;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
+use crate::common::incomplete::noting_recovery;
 use crate::common::once::{self, append, append_named, parse_date, show};
 use crate::common::output::{Column, counted, even_unread, notify, print, printable, table};
 use tercet_clearing::Notice;
@@ -297,7 +298,9 @@ fn after_others(done: &[&str], failure: Failure) -> Failure {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn session(command: SessionCommand) -> Result<(), Failure> {
     match command {
-        SessionCommand::List(args) => list(args).await,
+        SessionCommand::List(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| list(client, args)).await
+        }
         SessionCommand::Close(args) => close(args).await,
     }
 }
@@ -365,8 +368,7 @@ fn ending(v1::Session { number, business_date, round, entries, .. }: &v1::Sessio
     }
 }
 
-async fn list(args: ListArgs) -> Result<(), Failure> {
-    let client = args.endpoint.connect()?;
+async fn list(client: Client, args: ListArgs) -> Result<(), Failure> {
     let sessions = newest(&client, &args.journal, args.last).await?;
     if args.json {
         let mut lines = sessions.iter().map(|session| to_json(session, SESSION));

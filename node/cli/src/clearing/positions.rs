@@ -1,6 +1,7 @@
 //! `tercet positions`: what participants owe and get in a session.
 
 use clap::Args;
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 
@@ -26,7 +27,7 @@ A position is credits - debits on the participant's POSITION accounts. All other
 currency sums to zero.")]
 pub(crate) struct PositionsArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
+    pub(crate) endpoint: EndpointArgs,
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
@@ -42,8 +43,7 @@ pub(crate) struct PositionsArgs {
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn positions(args: PositionsArgs) -> Result<(), Failure> {
-    let client = args.endpoint.connect()?;
+pub(crate) async fn positions(client: Client, args: PositionsArgs) -> Result<(), Failure> {
     let (session, positions) = client.position_listing(&args.journal, args.session).await?;
     if args.json {
         return print_json(&positions, POSITION);

@@ -12,6 +12,7 @@ use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_clearing::reconcile::{self, Comparison, Error, FileError, Parsed, Reason, Reconciled, Request};
 use tercet_iso20022::read::load;
 use tercet_proto::canonical::BusinessDate;
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 
@@ -43,7 +44,7 @@ agrees, but a part that was not compared may hold payments of the account, such 
 payments agrees with a list of payments whose rows are all between other banks of the journal.")]
 pub(crate) struct ReconcileArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
+    pub(crate) endpoint: EndpointArgs,
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
@@ -117,14 +118,13 @@ impl From<FileError> for Failure {
 ///
 /// # Errors
 /// They differ; the file cannot be read; what the cluster refused, or why it cannot be reached.
-pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
+pub(crate) async fn reconcile(client: Client, args: ReconcileArgs) -> Result<(), Failure> {
     check_period(args.from.as_deref(), args.to.as_deref())?;
     let overrides = args.anyway.given()?;
     warn_if_odd(&args.account);
     let bytes = load(&args.file).map_err(|error| args.in_file(Failure::input(error.to_string())))?;
     let file = Parsed::parse(bytes, args.table.options()).map_err(|error| args.in_file(error.into()))?;
 
-    let client = args.endpoint.connect()?;
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     if let Some(code) = args.currency {
         digits_of_typed(&journal, &String::from_utf8_lossy(&code))

@@ -9,7 +9,7 @@ use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::camt::Account;
 use tercet_iso20022::write::camt053::Balance;
 use tercet_iso20022::write::xml::Heading;
-use tercet_proto::client::Statement;
+use tercet_proto::client::{Client, Statement};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
@@ -46,7 +46,7 @@ credits - debits. Postings count on the business date in which they are booked. 
 Exit code 3: the journal has no such account. Exit code 6: the statement is written, but lacks the references of offloaded holds.")]
 pub(crate) struct StatementArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
+    pub(crate) endpoint: EndpointArgs,
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
@@ -100,14 +100,13 @@ impl StatementArgs {
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached; the output cannot be written.
-pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
+pub(crate) async fn statement(client: Client, args: StatementArgs) -> Result<(), Failure> {
     let format = args.chosen_format();
     if args.envelope && format != Format::Camt053 {
         return Err(Failure::input("--envelope is only for --format camt053"));
     }
     check_period(args.from.as_deref(), args.to.as_deref())?;
     warn_if_odd(&args.account);
-    let client = args.endpoint.connect()?;
     let request = v1::GetStatementRequest {
         journal: args.journal,
         account: args.account,

@@ -34,6 +34,7 @@ use self::show::{list, show};
 use super::history;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
+use crate::common::incomplete::noting_recovery;
 use crate::common::once::{self, append, is_key_used};
 use crate::common::output::{notify, printable, warn_if_odd};
 
@@ -204,8 +205,12 @@ pub(crate) struct ListArgs {
 pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
     let status = |status: Status| AccountRule { status: status.into(), ..AccountRule::default() };
     let (which, rule) = match command {
-        AccountCommand::List(args) => return list(args).await,
-        AccountCommand::Show(args) => return show(args.which).await,
+        AccountCommand::List(args) => {
+            return noting_recovery(args.endpoint.connect()?, |client| list(client, args)).await;
+        }
+        AccountCommand::Show(args) => {
+            return noting_recovery(args.which.endpoint.connect()?, |client| show(client, args.which)).await;
+        }
         AccountCommand::Declare(args) => return declare(args).await,
         AccountCommand::Alias(args) => tie(Tie::Alias, args).await?,
         AccountCommand::Delegate(args) => tie(Tie::Delegate, args).await?,

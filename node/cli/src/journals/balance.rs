@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
@@ -33,7 +34,7 @@ The table has the column `available to hold` if a hold may debit less than `avai
 The exit code is 3 if ACCOUNT does not exist.")]
 pub(crate) struct BalanceArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
+    pub(crate) endpoint: EndpointArgs,
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
@@ -49,8 +50,7 @@ pub(crate) struct BalanceArgs {
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn balance(args: BalanceArgs) -> Result<(), Failure> {
-    let client = args.endpoint.connect()?;
+pub(crate) async fn balance(client: Client, args: BalanceArgs) -> Result<(), Failure> {
     warn_if_odd(args.account.as_deref().unwrap_or_default());
     let balances = match &args.account {
         Some(account) => client.balance_listing(&args.journal, Some(account)).await?,

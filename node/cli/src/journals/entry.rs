@@ -3,6 +3,7 @@
 use clap::Args;
 use tercet_clearing::holds::{booked_as, fate_of, fill, hold_of};
 use tercet_ledger::payment::Parties;
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tercet_proto::v1::entry::Kind;
@@ -28,7 +29,7 @@ Also shows what reversals and returns have undone of the entry, and whether a ho
 for a UETR or another reference. The exit code is 3 if there is no such entry.")]
 pub(crate) struct EntryArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
+    pub(crate) endpoint: EndpointArgs,
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
@@ -43,8 +44,7 @@ pub(crate) struct EntryArgs {
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn entry(args: EntryArgs) -> Result<(), Failure> {
-    let client = args.endpoint.connect()?;
+pub(crate) async fn entry(client: Client, args: EntryArgs) -> Result<(), Failure> {
     let mut stored = once::get(&client, &args.journal, args.name.by()).await?;
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     if booked_as(&stored, Kind::Hold).is_some() {

@@ -25,7 +25,7 @@ Each run adds what is new to DIR/NAME/entries and DIR/NAME/postings, with a fold
 It can be killed and repeated. If a takeover has given up exported entries, it changes nothing and exits with 3.")]
 pub(crate) struct ExportArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
+    pub(crate) endpoint: EndpointArgs,
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
@@ -85,9 +85,8 @@ async fn cluster_of(client: &Client, journal: &str) -> Result<(String, u64), Fai
 ///
 /// # Errors
 /// 1: a file cannot be written, or another export runs. 2: the directory is another's. 3: a refusal or a fork. 5: a hash differs.
-pub(crate) async fn export(args: ExportArgs) -> Result<(), Failure> {
-    let ExportArgs { endpoint, journal: name, out, after_takeover, verify, class, json } = args;
-    let client = endpoint.connect()?;
+pub(crate) async fn export(client: Client, args: ExportArgs) -> Result<(), Failure> {
+    let ExportArgs { journal: name, out, after_takeover, verify, class, json, .. } = args;
     let mut journal = client.get_journal(&name, Consistency::Linearizable).await?;
     let head = journal.head.as_ref().map_or(0, |head| head.seq);
     let safe = if class.is_safe() { Some(client.safe_head(&name).await?) } else { None };

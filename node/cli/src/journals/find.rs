@@ -43,7 +43,7 @@ A hold comes with its POSTs and its VOID, and with what has become of it.
 Refused entries are shown, too. The exit code is 0 also if nothing is found.")]
 pub(crate) struct FindArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
+    pub(crate) endpoint: EndpointArgs,
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
@@ -65,13 +65,12 @@ pub(crate) struct FindArgs {
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn find(args: FindArgs) -> Result<(), Failure> {
+pub(crate) async fn find(client: Client, args: FindArgs) -> Result<(), Failure> {
     if args.references.len() > MAX_FIND_REFERENCES {
         let count = args.references.len();
         return Err(Failure::input(format!("{count} references are more than {MAX_FIND_REFERENCES}")));
     }
     check_period(args.from.as_deref(), args.to.as_deref())?;
-    let client = args.endpoint.connect()?;
     let asked: BTreeSet<String> = args.references.iter().flat_map(|one| spellings(one)).collect();
     let (mut period, mut entries) = (None::<v1::Period>, BTreeMap::new());
     for references in Vec::from_iter(asked).chunks(MAX_FIND_REFERENCES) {

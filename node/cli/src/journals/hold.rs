@@ -24,6 +24,7 @@ use crate::common::books::digits_of;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{json_array, json_of};
+use crate::common::incomplete::noting_recovery;
 use crate::common::listing::{print_json, print_table};
 use crate::common::once::{self, append, append_named, is_refused_as, show};
 use crate::common::output::{Column, hex, notify, print, printable, table, utc, warn_if_odd};
@@ -123,8 +124,12 @@ pub(crate) struct ListArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn hold(command: HoldCommand) -> Result<(), Failure> {
     match command {
-        HoldCommand::List(args) => list(args).await,
-        HoldCommand::Show(args) => show_hold(args).await,
+        HoldCommand::List(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| list(client, args)).await
+        }
+        HoldCommand::Show(args) => {
+            noting_recovery(args.endpoint.connect()?, |client| show_hold(client, args)).await
+        }
         HoldCommand::Post(args) => resolve(args, Relation::Posts).await,
         HoldCommand::Void(args) => resolve(args, Relation::Voids).await,
     }
@@ -277,8 +282,7 @@ async fn receipt_of_end(client: &Client, journal: &str, fate: &v1::Fate) -> Resu
     })
 }
 
-async fn show_hold(args: ShowArgs) -> Result<(), Failure> {
-    let client = args.endpoint.connect()?;
+async fn show_hold(client: Client, args: ShowArgs) -> Result<(), Failure> {
     let (mut stored, left) = get_hold(&client, &args.journal, &args.key).await?;
     let history = HoldHistory::read(&client, &args.journal, &stored).await?;
     let open = left.filter(|_| history.is_open());
@@ -349,8 +353,7 @@ fn explain_suspension(holds: &[v1::Hold]) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn list(args: ListArgs) -> Result<(), Failure> {
-    let client = args.endpoint.connect()?;
+async fn list(client: Client, args: ListArgs) -> Result<(), Failure> {
     warn_if_odd(args.account.as_deref().unwrap_or_default());
     let holds = client.hold_listing(&args.journal, args.account.as_deref()).await?;
     if args.json {

@@ -10,6 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use tercet_clearing::once::append_as;
 use tercet_ledger::conversion::is_pending;
 use tercet_proto::canonical::{encode_entry, sha256};
+use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::limits::MAX_HOLD_TIMEOUT_SECONDS;
 use tercet_proto::v1;
@@ -19,6 +20,7 @@ use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, Has
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
+use crate::common::incomplete::noting_recovery;
 use crate::common::once::{append_named, booked};
 use crate::common::output::{Column, counted, hex, print, printable, table, utc};
 use crate::journals::doubts::ensure_overridden;
@@ -165,16 +167,21 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
             Ok(())
         }
         JournalCommand::List(args) => {
-            let client = args.endpoint.connect()?;
-            let journals = client.list_journals(Consistency::Linearizable).await?;
-            if args.json {
-                return journals.iter().try_for_each(|journal| show_one(journal, true));
-            }
-            print(&journals_table(&journals))
+            let list = async |client: Client| {
+                let journals = client.list_journals(Consistency::Linearizable).await?;
+                if args.json {
+                    return journals.iter().try_for_each(|journal| show_one(journal, true));
+                }
+                print(&journals_table(&journals))
+            };
+            noting_recovery(args.endpoint.connect()?, list).await
         }
         JournalCommand::Show(args) => {
-            let client = args.endpoint.connect()?;
-            show_one(&client.get_journal(&args.name.given(), Consistency::Linearizable).await?, args.json)
+            let (client, name) = (args.endpoint.connect()?, args.name.given());
+            let show = async |client: Client| {
+                show_one(&client.get_journal(&name, Consistency::Linearizable).await?, args.json)
+            };
+            noting_recovery(client, show).await
         }
     }
 }

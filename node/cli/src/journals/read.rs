@@ -35,7 +35,7 @@ Examples:
 A line is the protobuf JSON of tercet.v1.StoredEntry: 64-bit numbers are strings, hashes and payloads base64.")]
 pub(crate) struct ReadArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
+    pub(crate) endpoint: EndpointArgs,
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
@@ -102,8 +102,7 @@ fn chain_hash(text: &str) -> Result<Bytes, String> {
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
-    let client = args.endpoint.connect()?;
+pub(crate) async fn read(client: Client, args: ReadArgs) -> Result<(), Failure> {
     let request = v1::ReadRequest {
         journal: args.journal.clone(),
         from_seq: args.from,

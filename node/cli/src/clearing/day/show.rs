@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::json;
 use tercet_clearing::day::{RecordFields, day_of};
 use tercet_proto::canonical::DayRecord;
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 
 use crate::common::books::consistency;
@@ -12,6 +13,7 @@ use crate::common::books::minor_units;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::frozen::progress;
+use crate::common::incomplete::noting_recovery;
 use crate::common::once::parse_date;
 use crate::common::output::{Column, hex, print, printable, table, utc};
 use crate::money::{format_amount, format_count};
@@ -52,6 +54,10 @@ pub(crate) struct ShowArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn show(args: ShowArgs) -> Result<(), Failure> {
     let client = if args.local { args.endpoint.connect_to_one()? } else { args.endpoint.connect()? };
+    noting_recovery(client, |client| show_day(client, args)).await
+}
+
+async fn show_day(client: Client, args: ShowArgs) -> Result<(), Failure> {
     let request = v1::GetDayRequest {
         journal: args.journal.clone(),
         date: args.date.unwrap_or_default(),

@@ -3,6 +3,7 @@
 use tercet_clearing::records::{fee_marking, reservation};
 use tercet_clearing::reservations::{Reservations, Reserved};
 use tercet_ledger::floors::DefaultFloors;
+use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::limits::{NO_CEILING, NO_FLOOR};
 use tercet_proto::v1::account_rule::Role;
@@ -17,8 +18,7 @@ use crate::common::output::{Column, print, printable, table, warn_if_odd};
 use crate::journals::balance::balances_table;
 use crate::money::format_amount;
 
-pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
-    let client = args.endpoint.connect()?;
+pub(super) async fn list(client: Client, args: ListArgs) -> Result<(), Failure> {
     warn_if_odd(args.participant.as_deref().unwrap_or_default());
     let accounts = client.account_listing(&args.journal, args.participant.as_deref()).await?;
     if args.json {
@@ -86,8 +86,7 @@ fn reserved_text(reserved: Reserved) -> String {
     text.to_owned()
 }
 
-pub(super) async fn show(which: Which) -> Result<(), Failure> {
-    let client = which.endpoint.connect()?;
+pub(super) async fn show(client: Client, which: Which) -> Result<(), Failure> {
     warn_if_odd(&which.account);
     let account = client.account(&which.journal, &which.account).await?;
     if which.json {
