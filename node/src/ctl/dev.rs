@@ -1,7 +1,8 @@
 //! `tercet dev`: a whole cluster in one process, with a sample of real payments.
 //!
 //! Invariants: the nodes are the same as with `serve`, and the sample uses the same client and the same gRPC as any other; whatever
-//! ends the verb, every node is stopped cleanly first; a second start finds its data and appends nothing twice.
+//! ends the verb, every node is stopped cleanly first; a second start finds its data and appends nothing twice; no access table
+//! keeps the cluster from serving.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tercet_proto::client::{Client, ClientOptions};
+use tercet_proto::reason::Reason;
 use tercet_proto::topology::{DiskSetting, RECOMMENDED_TEMPLATE, Topology, TopologyError};
 use tercet_storage::disk::uring_available;
 
@@ -127,8 +129,23 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
     for line in cluster.describe() {
         notice(&format!("tercet: {line}"));
     }
+    let showing = async {
+        let client = connect(&cluster, pki.as_ref())?;
+        match (Box::pin(show(&client, &topology, is_migrated, args.forming.form_level)).await, &pki) {
+            (Err(failure), Some(pki)) if failure.exit == Exit::Refused && has_access_table(&client).await => {
+                let message =
+                    format!("the sample is not shown or verified: {failure}\n{}", pki.how_to_get_in());
+                if args.once {
+                    return Err(Failure::new(Exit::Refused, message));
+                }
+                notice(&format!("tercet: {message}"));
+                Ok(1)
+            }
+            (shown, _) => shown,
+        }
+    };
     let shown = tokio::select! {
-        shown = Box::pin(show(&cluster, &topology, pki.as_ref(), is_migrated, args.forming.form_level)) => shown,
+        shown = Box::pin(showing) => shown,
         signal = stop.wait() => Err(Failure::failed(format!("{signal} before everything was shown and verified"))),
         failed = cluster.failed() => Err(storage_failed(failed)),
     };
@@ -196,24 +213,29 @@ fn say_disk(topology: &Topology) {
     }
 }
 
-/// Loads the sample and shows everything, through the endpoints of the cluster. Returns the seq of the first order.
-async fn show(
-    cluster: &DevCluster,
-    topology: &Topology,
-    pki: Option<&Pki>,
-    is_migrated: bool,
-    level: u16,
-) -> Result<u64, Failure> {
+fn connect(cluster: &DevCluster, pki: Option<&Pki>) -> Result<Client, Failure> {
     let certs = pki.map(Pki::client).transpose()?;
     let options = ClientOptions { deadline: DEADLINE, certs, ..ClientOptions::default() };
-    let client = Client::connect(cluster.endpoints(), options)?;
-    raise::to(&client, level, is_migrated).await?;
+    Ok(Client::connect(cluster.endpoints(), options)?)
+}
+
+/// Whether the user has applied an access table. It need not grant anything to this client.
+async fn has_access_table(client: &Client) -> bool {
+    match client.access().await {
+        Ok(table) => table.version > 0,
+        Err(error) => error.refusal().is_some_and(|refusal| refusal.reason == Reason::PermissionDenied),
+    }
+}
+
+/// Loads the sample and shows everything. Returns the seq of the first order.
+async fn show(client: &Client, topology: &Topology, is_migrated: bool, level: u16) -> Result<u64, Failure> {
+    raise::to(client, level, is_migrated).await?;
     let orders = sample::orders().map_err(|error| Failure::failed(error.to_string()))?;
     if is_migrated {
         // Its journal begins without declarations of accounts.
-        return migrated::show(&client, &orders).await.map(|()| 1);
+        return migrated::show(client, &orders).await.map(|()| 1);
     }
-    let loaded = load::load(&client, &orders).await?;
+    let loaded = load::load(client, &orders).await?;
     let appended = format!(
         "journal {}: {} orders appended, {} known already\n\n{}",
         sample::JOURNAL,
@@ -222,27 +244,27 @@ async fn show(
         load::describe_receipt(&loaded.receipt)
     );
     section("Sample payments, and the first one's receipt", &appended).await?;
-    let (banks, others) = load::banks(&client).await?;
+    let (banks, others) = load::banks(client).await?;
     section("What each bank received", &load::banks_table(&banks)).await?;
     if others == 0 {
         load::check_banks(&banks, &orders)?;
     }
     let mut names = banks.keys().map(String::as_str);
     if let (Some(from), Some(to)) = (names.next(), names.next()) {
-        section("End of the day, and net positions", &day::end(&client, (from, to)).await?).await?;
+        section("End of the day, and net positions", &day::end(client, (from, to)).await?).await?;
     }
     // After an earlier start, the user may have done anything to the journal.
     let may_refuse = loaded.known > 0;
-    match second_day::run(&client, &orders).await {
+    match second_day::run(client, &orders).await {
         Err(failure) if may_refuse && failure.exit == Exit::Refused => {
             notice(&format!("tercet: the settlement and the second day are left out: {failure}"));
         }
         shown => section("Settlement, and the next day", &shown?).await?,
     }
-    section("Cluster status", &describe_nodes(&client).await?).await?;
+    section("Cluster status", &describe_nodes(client).await?).await?;
     let losses = format!("{}\n\n{UNBOUNDED}", zone_and_site_losses(topology));
     section("What a failure can lose (RPO)", &losses).await?;
-    let verdicts = verify::verify_all(&client, sample::JOURNAL, VERIFY_WAIT).await?;
+    let verdicts = verify::verify_all(client, sample::JOURNAL, VERIFY_WAIT).await?;
     let lines: Vec<_> =
         verdicts.iter().map(|verdict| format!("verify {}", verify::describe(verdict))).collect();
     section("Verification of every replica", &lines.join("\n")).await?;

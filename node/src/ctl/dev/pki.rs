@@ -44,6 +44,15 @@ impl Pki {
         self.0.join("dev")
     }
 
+    /// What to do if the access table refuses the client of `tercet dev`.
+    pub(crate) fn how_to_get_in(&self) -> String {
+        format!(
+            "The access table does not grant enough to human/dev. Make a certificate for one of its names, and use it with TERCET_CERTS=me:\n  \
+             tercet certs client --ca {} --out me human/NAME",
+            self.0.join("ca").display()
+        )
+    }
+
     /// The client's certificates.
     ///
     /// # Errors
