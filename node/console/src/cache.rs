@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::figures::now_us;
 use crate::load::Content;
 use crate::load::purposes::Purposes;
 use crate::reader::Problem;
@@ -33,6 +32,8 @@ pub(crate) struct Read {
     pub(crate) at_us: i64,
     /// The node whose own copy it is. None: the read was linearizable.
     pub(crate) local: Option<String>,
+    /// Whether a recovery was open.
+    pub(crate) is_unsalvaged: bool,
 }
 
 /// What is known of a view. With neither field, it is being read for the first time.
@@ -48,18 +49,19 @@ impl Known {
     fn wants_refresh(&self, view: &View) -> bool {
         match &self.problem {
             Some(problem) => problem.may_pass(),
-            None => view.is_live() || self.read.as_ref().is_none_or(|read| read.content.is_pending()),
+            None => {
+                view.is_live()
+                    || self
+                        .read
+                        .as_ref()
+                        .is_none_or(|read| read.content.is_pending() || read.content.open_hold().is_some())
+            }
         }
     }
 
-    fn learn(&mut self, answer: Result<(Content, Purposes, Option<String>), Problem>) {
+    fn learn(&mut self, answer: Result<Arc<Read>, Problem>) {
         match answer {
-            Ok((content, purposes, local)) => {
-                *self = Self {
-                    read: Some(Arc::new(Read { content, purposes, at_us: now_us(), local })),
-                    problem: None,
-                };
-            }
+            Ok(read) => *self = Self { read: Some(read), problem: None },
             Err(problem) => {
                 self.read.take_if(|_| !problem.may_pass());
                 self.problem = Some(problem);
@@ -93,7 +95,7 @@ impl Cache {
         load: impl FnOnce(Option<Arc<Read>>) -> F,
     ) -> Known
     where
-        F: Future<Output = Result<(Content, Purposes, Option<String>), Problem>> + Send + 'static,
+        F: Future<Output = Result<Arc<Read>, Problem>> + Send + 'static,
     {
         let mut known = self.begin(view, is_refresh, load);
         let _ = timeout(WAIT, async { while known.changed().await.is_ok() {} }).await;
@@ -107,7 +109,7 @@ impl Cache {
         load: impl FnOnce(Option<Arc<Read>>) -> F,
     ) -> watch::Receiver<Known>
     where
-        F: Future<Output = Result<(Content, Purposes, Option<String>), Problem>> + Send + 'static,
+        F: Future<Output = Result<Arc<Read>, Problem>> + Send + 'static,
     {
         let (mut slots, now) = (self.slots.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
         slots.retain(|known, slot| now - slot.seen < UNSEEN || is_refresh && known == view);
@@ -161,7 +163,11 @@ mod tests {
             loads.fetch_add(1, Ordering::Relaxed);
             async move {
                 sleep(Duration::from_millis(ms)).await;
-                problem.map_or(Ok((Content::Positions(None), Purposes::default(), None)), Err)
+                let (content, purposes) = (Content::Positions(None), Purposes::default());
+                problem.map_or(
+                    Ok(Arc::new(Read { content, purposes, at_us: 0, local: None, is_unsalvaged: false })),
+                    Err,
+                )
             }
         };
         cache.get(view, is_refresh, load).await

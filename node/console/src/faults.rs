@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use tercet_proto::v1;
-use tercet_proto::views::{self, NodeState, NodeView, Weakness, WeaknessKind};
+use tercet_proto::views::{self, NodeView, Weakness, WeaknessKind};
 
+use crate::contact;
 use crate::figures::duration;
 use crate::words::{Lang, Tone, say};
 
@@ -14,30 +14,28 @@ use crate::words::{Lang, Tone, say};
 pub(crate) struct Faults<'a> {
     views: &'a [NodeView],
     weaknesses: Vec<Weakness>,
-    /// The pairs of running nodes of which at least one does not reach the other, each once.
+    /// The nodes that are in contact. The links of the others are no faults of their own.
+    present: Vec<&'a NodeView>,
+    /// The pairs of them of which at least one does not reach the other, each once.
     pub(crate) dead_links: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> Faults<'a> {
-    pub(crate) fn of(views: &'a [NodeView]) -> Self {
-        let is_up = |view: &&NodeView| views::state(views, view) == NodeState::Up;
-        let up: Vec<&v1::NodeInfo> = views.iter().filter(is_up).map(|view| &view.info).collect();
+    pub(crate) fn of(views: &'a [NodeView], present: Vec<&'a NodeView>) -> Self {
         let mut dead_links = Vec::new();
-        for (at, &one) in up.iter().enumerate() {
-            for &other in &up[at + 1..] {
-                if !(views::reaches(views, one.id, other.id) && views::reaches(views, other.id, one.id)) {
-                    dead_links.push((one.name.as_str(), other.name.as_str()));
-                }
+        for (at, &one) in present.iter().enumerate() {
+            for &other in present[at + 1..].iter().filter(|other| contact::is_dead(views, one, other)) {
+                dead_links.push((one.info.name.as_str(), other.info.name.as_str()));
             }
         }
-        Self { views, weaknesses: views::weaknesses(views), dead_links }
+        Self { views, weaknesses: views::weaknesses(views), present, dead_links }
     }
 
     fn with(&self, kind: WeaknessKind) -> Vec<String> {
         self.weaknesses.iter().filter(|found| found.kind == kind).map(|found| found.node.clone()).collect()
     }
 
-    fn has(&self, node: &str, kind: WeaknessKind) -> bool {
+    pub(crate) fn has(&self, node: &str, kind: WeaknessKind) -> bool {
         self.weaknesses.iter().any(|found| found.node == node && found.kind == kind)
     }
 
@@ -74,9 +72,36 @@ impl<'a> Faults<'a> {
         labels
     }
 
-    /// The dead links in few sentences: nodes that miss the same others share one.
+    /// The pairs of datacenters between which there are several links, all dead.
+    fn parted_zones(&self) -> Vec<(&'a str, &'a str)> {
+        let zones: BTreeSet<&'a str> = self.present.iter().map(|&view| view.info.zone.as_str()).collect();
+        let nodes =
+            |zone| self.present.iter().filter(move |view| view.info.zone == zone).map(|view| &view.info.name);
+        let is_parted = |&(one, other): &(&'a str, &'a str)| {
+            one < other
+                && nodes(one).count() * nodes(other).count() > 1
+                && nodes(one).all(|from| nodes(other).all(|to| self.is_dead(from, to)))
+        };
+        zones.iter().flat_map(|&one| zones.iter().map(move |&other| (one, other))).filter(is_parted).collect()
+    }
+
+    /// The dead links in few sentences: those between two datacenters share one, and so do nodes that miss the same others.
     pub(crate) fn link_sentences(&self, lang: Lang) -> Vec<String> {
         let (mut left, mut said) = (self.dead_links.clone(), Vec::new());
+        let zone_of = |node: &str| {
+            self.present.iter().find(|view| view.info.name == node).map(|view| view.info.zone.as_str())
+        };
+        for (one, other) in self.parted_zones() {
+            let ends = [Some(one), Some(other)];
+            left.retain(|(from, to)| {
+                ends != [zone_of(from), zone_of(to)] && ends != [zone_of(to), zone_of(from)]
+            });
+            said.push(say!(
+                lang,
+                "The link between datacenters {one} and {other} is dead.",
+                "数据中心 {one} 与 {other} 之间的链路已中断。"
+            ));
+        }
         loop {
             let nodes: BTreeSet<&str> = left.iter().flat_map(|&(one, other)| [one, other]).collect();
             let Some(to) = nodes.iter().map(|node| ends(&left, node)).max_by_key(Vec::len) else {

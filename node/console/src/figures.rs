@@ -33,7 +33,7 @@ pub(crate) fn entries(lang: Lang, count: u64) -> String {
     say!(lang, "{count} {plural}", "{count} 笔")
 }
 
-/// A length of time, in the largest unit that says enough.
+/// A measured length of time, in the largest unit that says enough.
 pub(crate) fn duration(lang: Lang, ms: u64) -> String {
     let (seconds, tenths, minutes, hours) = (ms / 1_000, ms / 100 % 10, ms / 60_000, ms / 3_600_000);
     match ms {
@@ -43,6 +43,18 @@ pub(crate) fn duration(lang: Lang, ms: u64) -> String {
         120_000..7_200_000 => say!(lang, "{minutes} min", "{minutes} 分钟"),
         _ => say!(lang, "{hours} h", "{hours} 小时"),
     }
+}
+
+/// A length of time that somebody has set, to the second: `2 min 30 s`.
+pub(crate) fn exact_duration(lang: Lang, seconds: u64) -> String {
+    let parts = [
+        (seconds / 3_600, lang.t("h", "小时")),
+        (seconds / 60 % 60, lang.t("min", "分钟")),
+        (seconds % 60, lang.t("s", "秒")),
+    ];
+    let said: Vec<String> =
+        parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count} {unit}")).collect();
+    if said.is_empty() { say!(lang, "0 s", "0 秒") } else { said.join(" ") }
 }
 
 /// Microseconds as milliseconds, without the unit: `0.75`, `12.5`, `1,250`.
@@ -109,6 +121,8 @@ mod tests {
     fn times_are_readable() {
         let shown = [0, 999, 1_000, 2_450, 59_000, 600_000, 86_400_000].map(|ms| duration(Lang::English, ms));
         assert_eq!(shown, ["0 ms", "999 ms", "1 s", "2.4 s", "59 s", "10 min", "24 h"]);
+        let exact = [0, 59, 150, 3_600, 90_001].map(|seconds| exact_duration(Lang::English, seconds));
+        assert_eq!(exact, ["0 s", "59 s", "2 min 30 s", "1 h", "25 h 1 s"]);
         assert_eq!(exact_moment(86_400 * SECOND + 250_000), "1970-01-02 00:00:00.250");
         assert_eq!(moment(i64::MAX), "");
         assert_eq!([50, 12_560, 1_250_000].map(milliseconds), ["0.05", "12.5", "1,250"]);

@@ -3,13 +3,14 @@
 //! Invariants: whether payments are accepted, and what would stop them, is decided by [`tercet_health`], as in `tercet health`; what a loss
 //! would lose is the leader's word, as in `tercet status`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use tercet_health::working_leader;
 use tercet_health::{Class, Group, Losses, Safety, Service, State, Trouble, Verdict};
 use tercet_proto::v1;
-use tercet_proto::views::{self, NodeState, NodeView};
+use tercet_proto::views::{self, NodeView, WeaknessKind};
 
+use crate::contact::{self, Contact};
 use crate::faults::{Faults, NODE, ZONE, sentence};
 use crate::words::{Lang, Tone, say};
 
@@ -29,7 +30,14 @@ pub(crate) struct Banner {
 pub(crate) struct Health<'a> {
     pub(crate) safety: Safety,
     pub(crate) faults: Faults<'a>,
+    /// By node id.
+    contacts: BTreeMap<u64, Contact>,
     views: &'a [NodeView],
+}
+
+/// Whether every group has a leader that answers.
+pub(crate) fn is_led(views: &[NodeView]) -> bool {
+    views::groups(views).into_iter().all(|group| working_leader(views, group).is_some())
 }
 
 /// What a leader knows of a node.
@@ -42,9 +50,26 @@ pub(crate) fn class(status: &v1::GroupStatus, class: v1::DurabilityClass) -> Opt
     status.classes.iter().find(|known| known.durability_class() == class)
 }
 
+/// How a node stands in a group. None: it is no member, or no leader says. A leader that has not heard a majority yet misses nobody: it has
+/// only just been elected.
+fn state_in(views: &[NodeView], group: &Group, node: &NodeView) -> Option<State> {
+    let (_, leader) = working_leader(views, group.number)?;
+    let is_heard = |id: &&u64| replica(leader, **id).is_some_and(|known| known.last_contact_ms.is_some());
+    let is_new = 2 * leader.voter_ids.iter().filter(is_heard).count() <= leader.voter_ids.len();
+    Some(group.member(node.info.id)?.state).filter(|state| !is_new || *state != State::Silent)
+}
+
 impl<'a> Health<'a> {
     pub(crate) fn new(views: &'a [NodeView], earlier: Option<&tercet_health::Earlier>) -> Self {
-        Self { safety: Safety::of(views, earlier), faults: Faults::of(views), views }
+        let safety = Safety::of(views, earlier);
+        let is_heard = |view: &NodeView| {
+            let worst = safety.groups.iter().filter_map(|group| state_in(views, group, view)).max();
+            worst.map(|state| state != State::Silent)
+        };
+        let contacts: BTreeMap<u64, Contact> =
+            views.iter().map(|view| (view.info.id, contact::judge(views, view, is_heard))).collect();
+        let present = views.iter().filter(|view| contacts.get(&view.info.id) != Some(&Contact::Lost));
+        Self { faults: Faults::of(views, present.collect()), safety, contacts, views }
     }
 
     fn group(&self, number: u32) -> Option<&Group> {
@@ -63,7 +88,7 @@ impl<'a> Health<'a> {
 
     /// How a node stands in a group. None: it is no member, or no leader says.
     pub(crate) fn state(&self, group: u32, view: &NodeView) -> Option<State> {
-        Some(self.group(group)?.member(view.info.id)?.state)
+        state_in(self.views, self.group(group)?, view)
     }
 
     /// Whether a member has stopped answering the leader of a group.
@@ -71,10 +96,12 @@ impl<'a> Health<'a> {
         self.state(group, view) == Some(State::Silent)
     }
 
-    /// Whether a node answers the console and every leader, and belongs to the present epoch.
-    pub(crate) fn serves(&self, view: &NodeView) -> bool {
-        views::state(self.views, view) == NodeState::Up
-            && !self.safety.groups.iter().any(|group| self.is_silent(group.number, view))
+    pub(crate) fn contact(&self, view: &NodeView) -> Contact {
+        self.contacts.get(&view.info.id).copied().unwrap_or(Contact::Lost)
+    }
+
+    fn serves(&self, view: &NodeView) -> bool {
+        self.contact(view) == Contact::Kept
     }
 
     /// Whether a node that does not serve may only be hidden from the console: no other node has told that it misses it.
@@ -86,9 +113,10 @@ impl<'a> Health<'a> {
             }
     }
 
-    /// Whether a node serves, and every group has another node as its leader.
+    /// Whether a node serves and reaches the others, and every group has another node as its leader.
     pub(crate) fn follows_calmly(&self, node: &str) -> bool {
         self.views.iter().any(|view| view.info.name == node && self.serves(view))
+            && !self.faults.has(node, WeaknessKind::DeadLink)
             && self
                 .safety
                 .groups
@@ -169,8 +197,8 @@ impl<'a> Health<'a> {
         let explanation = self.explanation(lang, if city.verdict() > Verdict::Degraded { city } else { geo });
         let mut details = self.causes(lang);
         match explanation {
-            // Without any contact the verdict is the cause.
-            Some(why) if city == Service::Blind => {
+            // The verdict is the cause if the console's own lack of contact is all that is known.
+            Some(why) if city == Service::Blind || city == Service::LeaderUnseen && details.is_empty() => {
                 return Banner { cause: None, verdict: self.verdict(lang), details: vec![why] };
             }
             Some(why) => details.insert(details.len().min(1), why),
@@ -184,17 +212,6 @@ impl<'a> Health<'a> {
 
     /// What is wrong with the nodes and their links. The gravest comes first, and a fault comes before what may follow from it.
     fn causes(&self, lang: Lang) -> Vec<String> {
-        let missing: Vec<&NodeView> = self.members().filter(|view| !self.serves(view)).collect();
-        let (alone, with_zone): (Vec<&NodeView>, Vec<&NodeView>) =
-            missing.iter().copied().partition(|view| self.is_served(&view.info.zone));
-        let lost = ["is out of contact", "are out of contact", "已失联"];
-        let zones = sentence(lang, ZONE, &sorted(with_zone.iter().map(|view| &view.info.zone)), lost);
-        let nodes = sentence(lang, NODE, &sorted(alone.iter().map(|view| &view.info.name)), lost);
-        let mut contact = [zones.into_iter().chain(nodes).collect(), self.faults.link_sentences(lang)];
-        // Nodes that answer the console are missing because of their links.
-        if missing.iter().all(|view| view.status.is_ok()) {
-            contact.reverse();
-        }
         let troubled = |is_meant: fn(Trouble) -> bool, predicate| {
             sentence(lang, NODE, &self.troubled(is_meant), predicate)
         };
@@ -208,7 +225,7 @@ impl<'a> Health<'a> {
             let why = lang.t("Acknowledged payments may be missing.", "已确认的支付可能仍有缺失。");
             said.push(why.to_owned());
         }
-        said.extend(contact.concat());
+        said.extend(self.contact_sentences(lang));
         said.extend(troubled(
             |trouble| trouble == Trouble::TakesNoEntries,
             ["is taking no entries", "are taking no entries", "已暂停写入"],
@@ -225,6 +242,28 @@ impl<'a> Health<'a> {
                 ["is without a vote", "are without a vote", "没有投票权"],
             ));
         }
+        said
+    }
+
+    /// Who is out of contact, and which links are dead between the others.
+    fn contact_sentences(&self, lang: Lang) -> Vec<String> {
+        let with = |contact| self.members().filter(move |view| self.contact(view) == contact);
+        let is_zone_lost = |lost: &&NodeView| {
+            self.members().all(|view| view.info.zone != lost.info.zone || self.contact(view) == Contact::Lost)
+        };
+        let (with_zone, alone): (Vec<&NodeView>, Vec<&NodeView>) =
+            with(Contact::Lost).partition(is_zone_lost);
+        let lost = ["is out of contact", "are out of contact", "已失联"];
+        let mut said = Vec::new();
+        said.extend(sentence(lang, ZONE, &sorted(with_zone.iter().map(|view| &view.info.zone)), lost));
+        said.extend(sentence(lang, NODE, &sorted(alone.iter().map(|view| &view.info.name)), lost));
+        said.extend(self.faults.link_sentences(lang));
+        said.extend(sentence(
+            lang,
+            NODE,
+            &sorted(with(Contact::MissesLeader).map(|view| &view.info.name)),
+            ["does not reach the leader", "do not reach the leader", "无法连接主节点"],
+        ));
         said
     }
 

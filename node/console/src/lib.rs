@@ -5,11 +5,12 @@
 //! |---|---|
 //! | `server`, `route` | who is answered, and the address of each view |
 //! | `watch`, `history`, `latency` | the nodes' statuses and events, and what is remembered of them |
-//! | `health`, `faults` | the state in a few sentences; dead links and slow disks |
+//! | `health`, `contact`, `faults` | the state in a few sentences; who is out of contact; dead links and slow disks |
 //! | `cache`, `load`, `reader` | what a view reads of the journals, once for all viewers |
 //! | `page`, `words`, `figures` | HTML and SVG, in English and Chinese |
 
 mod cache;
+mod contact;
 mod faults;
 mod figures;
 mod health;

@@ -12,6 +12,7 @@ pub(crate) mod search;
 use std::time::Duration;
 
 use tercet_proto::v1;
+use tercet_proto::v1::get_entry_request::By;
 use tokio::time::Instant;
 
 use crate::reader::{Problem, Reader};
@@ -45,6 +46,22 @@ impl Content {
             _ => false,
         }
     }
+
+    /// The voucher that is shown, if it is of an open hold. That may end at any moment.
+    pub(crate) fn open_hold(&self) -> Option<&search::Voucher> {
+        let voucher = match self {
+            Self::Entry(voucher) => &**voucher,
+            Self::Search(search) => search.voucher.as_ref()?,
+            _ => return None,
+        };
+        voucher.deadline.is_some().then_some(voucher)
+    }
+}
+
+/// Whether a whole voucher of an open hold need not be read again. That costs one look-up, and no search.
+pub(crate) async fn is_current(reader: &Reader, content: &Content) -> Result<bool, Problem> {
+    let Some(voucher) = content.open_hold().filter(|_| !content.is_pending()) else { return Ok(false) };
+    Ok(reader.entry(&voucher.journal.name, By::Seq(voucher.stored.seq)).await?.fate == voucher.stored.fate)
 }
 
 /// What a load starts from.
@@ -116,8 +133,8 @@ pub(crate) async fn load(view: &View, sources: &Sources<'_>) -> Result<Content, 
         View::Days { journal, date } => {
             Content::Days(reader()?.journal(journal).await?, journals::days(reader()?, journal, date).await?)
         }
-        View::Statement { journal, account, from, to } => {
-            let statement = journals::statement(reader()?, journal, account, (from, to)).await?;
+        View::Statement { journal, account, from, to, page } => {
+            let statement = journals::statement(reader()?, journal, account, (from, to), page).await?;
             Content::Statement(reader()?.journal(journal).await?, statement)
         }
         View::Entry { journal, seq } => {

@@ -21,13 +21,15 @@ mod tests;
 mod voucher;
 
 use maud::{DOCTYPE, Html, html};
+use tercet_proto::reason::Reason;
 use tercet_proto::views;
 
 use crate::cache::{Known, Read};
 use crate::figures::{SECOND, clock, duration, moment, ms_between};
-use crate::health::Health;
+use crate::health::{Health, is_led};
 use crate::history::History;
 use crate::load::Content;
+use crate::reader::Problem;
 use crate::route::{Screen, View};
 use crate::watch::Cluster;
 use crate::words::{Lang, Tone, say};
@@ -156,8 +158,9 @@ fn read_screen(context: &Context<'_>, name: &str, known: &Known) -> Html {
     let Some(read) = &known.read else {
         return html! {
             h1 { (name) @if !view.journal().is_empty() { " · " (text(view.journal())) } }
+            (incomplete(context, None))
             @match &known.problem {
-                Some(problem) => { (parts::problem(lang, problem)) }
+                Some(problem) => { (failure(context, problem)) }
                 None => { (notice(Tone::Plain, html! { (lang.t("Reading…", "正在读取…")) })) }
             }
             @if let View::Statement { .. } = view { (books::period_form(context, None)) }
@@ -168,23 +171,59 @@ fn read_screen(context: &Context<'_>, name: &str, known: &Known) -> Html {
     let (age, at) = (duration(lang, ms_between(read.at_us, now_us)), clock(read.at_us));
     html! {
         div .notices data-region {
-            @if let View::Positions { .. } = view { (alarms::notices(context)) }
+            (incomplete(context, Some(read)))
+            @if let Content::Positions(Some(shown)) = &read.content { (alarms::notices(context, Some(&shown.journal.name))) }
             @if let Some(node) = &read.local {
                 (notice(Tone::Warn, html! {
                     strong { (say!(lang, "Local read from {node}.", "本地读取，来自节点 {node}。")) } " "
                     (lang.t("No leader with a quorum answers, so recent entries may be missing.", "没有获得多数派的主节点响应，可能缺少最新的分录。"))
                 }))
             }
-            @if let Some(problem) = &known.problem { (parts::problem(lang, problem)) }
+            @if let Some(problem) = &known.problem { (failure(context, problem)) }
             @if is_stale { (notice(Tone::Warn, html! { (say!(lang, "This data is {age} old.", "以下为 {age}前的数据。")) })) }
         }
         div .screen.stale[is_stale] { (content(context, read)) }
         @if !view.is_live() {
             p .muted {
-                (say!(lang, "Read once, at {at}, {age} ago.", "读取于 {at}（{age}前），不会自动更新。")) " "
+                (say!(lang, "Read at {at}, {age} ago.", "读取于 {at}（{age}前）。")) " "
                 a href=(view.href(lang)) { (lang.t("Read again", "重新读取")) }
             }
         }
+    }
+}
+
+/// Says that an answer about journals may lack entries: a recovery is open, or was when it was read.
+fn incomplete(&Context { lang, view, cluster, .. }: &Context<'_>, read: Option<&Read>) -> Html {
+    let is_unsalvaged =
+        read.is_some_and(|read| read.is_unsalvaged) || !tercet_health::unsalvaged(&cluster.views).is_empty();
+    html! {
+        @if is_unsalvaged && view.screen() != Screen::Drills {
+            p #incomplete.notice.warn {
+                strong { (lang.t("This answer may be incomplete.", "此结果可能不完整。")) } " "
+                (lang.t(
+                    "Acknowledged payments may be missing until the recovery is finished. For the next step, run ",
+                    "灾备恢复完成之前，已确认的支付可能仍有缺失。查看下一步操作：",
+                ))
+                code { "tercet recovery status" }
+            }
+        }
+    }
+}
+
+/// Why a screen was not read.
+fn failure(&Context { lang, cluster, .. }: &Context<'_>, problem: &Problem) -> Html {
+    html! {
+        @if problem.is(Reason::Recovering) && !is_led(&cluster.views) {
+            p #unreadable.notice.bad {
+                strong { (lang.t("No journal can be read until there is a leader.", "选出主节点之前，无法读取任何账簿。")) } " "
+                (lang.t(
+                    "After a restart or during a takeover, a node cannot tell which of its entries were acknowledged. Start a majority of the nodes, or take over: ",
+                    "节点重启之后或灾备接管期间，无法确定哪些分录已获确认。请启动多数节点，或执行灾备接管：",
+                ))
+                a href=(View::of(Screen::Overview).href(lang)) { (lang.t("see the overview", "查看总览")) }
+            }
+        }
+        (parts::problem(lang, problem))
     }
 }
 
@@ -199,7 +238,7 @@ fn content(context: &Context<'_>, read: &Read) -> Html {
         Content::Statement(journal, statement) => books::statement(context, journal, statement),
         Content::Entry(entry) => html! {
             (journals::heading(context, &entry.journal))
-            (voucher::voucher(context.lang, entry, &read.purposes))
+            (voucher::voucher(context, entry, &read.purposes))
         },
         Content::Search(found) => search::screen(context, found, &read.purposes),
         Content::Positions(read) => positions::screen(context, read.as_deref()),

@@ -64,6 +64,7 @@ pub(crate) enum View {
         account: String,
         from: String,
         to: String,
+        page: String,
     },
     Entry {
         journal: String,
@@ -144,6 +145,7 @@ impl View {
             account: account.into(),
             from: date.into(),
             to: date.into(),
+            page: String::new(),
         }
     }
 
@@ -173,7 +175,7 @@ impl View {
             },
             "accounts" => Self::Accounts { journal, page },
             "days" => Self::Days { journal, date: query.text("date") },
-            "statement" => Self::Statement { journal, account: query.text("account"), from, to },
+            "statement" => Self::Statement { journal, account: query.text("account"), from, to, page },
             "entry" => Self::Entry { journal, seq: query.number("seq")? },
             "search" => Self::Search { text: query.text("q"), journal, from },
             "positions" => {
@@ -204,8 +206,8 @@ impl View {
             }
             Self::Accounts { page, .. } => ("accounts", vec![("page", page)]),
             Self::Days { date, .. } => ("days", vec![("date", date)]),
-            Self::Statement { account, from, to, .. } => {
-                ("statement", vec![("account", account), ("from", from), ("to", to)])
+            Self::Statement { account, from, to, page, .. } => {
+                ("statement", vec![("account", account), ("from", from), ("to", to), ("page", page)])
             }
             Self::Entry { seq, .. } => ("entry", vec![("seq", number(seq))]),
             Self::Search { text, from, .. } => ("search", vec![("q", text), ("from", from)]),
@@ -293,6 +295,13 @@ mod tests {
             View::Accounts { journal: "j".into(), page: odd.into() },
             View::Days { journal: "j".into(), date: "2026-01-05".into() },
             View::statement("j", odd, "2026-01-05"),
+            View::Statement {
+                journal: "j".into(),
+                account: "a".into(),
+                from: String::new(),
+                to: String::new(),
+                page: odd.into(),
+            },
             View::entry("j", 1),
             View::Search { text: odd.into(), journal: String::new(), from: "2026-01-05".into() },
             View::Positions { journal: "j".into(), session: 2, all: true, page: "p".into() },

@@ -12,11 +12,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 
-use crate::cache::{Cache, Known};
+use crate::cache::{Cache, Known, Read};
 use crate::figures::now_us;
 use crate::load::drills::Reports;
 use crate::load::purposes::Purposes;
-use crate::load::{Sources, load};
+use crate::load::{Sources, is_current, load};
 use crate::page::{self, Context};
 use crate::route::{Query, View};
 use crate::watch::Watch;
@@ -144,8 +144,14 @@ impl Server {
 
     async fn read(self: &Arc<Self>, view: &View, is_refresh: bool) -> Known {
         let (server, asked) = (self.clone(), view.clone());
-        let loading = move |before: Option<Arc<crate::cache::Read>>| async move {
+        let loading = move |before: Option<Arc<Read>>| async move {
             let reader = server.watch.reader();
+            if let Some((before, reader)) = before.as_ref().zip(reader.as_ref()).filter(|_| is_refresh)
+                && is_current(reader, &before.content).await?
+            {
+                return Ok(before.clone());
+            }
+            let is_unsalvaged = !tercet_health::unsalvaged(&server.watch.cluster().views).is_empty();
             let sources = Sources {
                 reader: reader.as_ref(),
                 reports: server.reports.as_ref(),
@@ -159,7 +165,8 @@ impl Server {
                 Some(reader) => Box::pin(Purposes::read(reader, &content, kept)).await,
                 None => Purposes::default(),
             };
-            Ok((content, purposes, reader.and_then(|reader| reader.local)))
+            let local = reader.and_then(|reader| reader.local);
+            Ok(Arc::new(Read { content, purposes, at_us: now_us(), local, is_unsalvaged }))
         };
         self.cache.get(view, is_refresh, loading).await
     }

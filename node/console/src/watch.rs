@@ -137,20 +137,14 @@ impl Watch {
         }
     }
 
-    /// Where to read journals: at the leader while every group has one, otherwise from the copy of the node that has applied most.
+    /// Where to read journals: at the leader while every group has one, otherwise from a node's own copy.
     pub(crate) fn reader(&self) -> Option<Reader> {
         let state = self.state();
         let views = &state.cluster.views;
-        let is_led = views::groups(views).into_iter().all(|group| working_leader(views, group).is_some());
+        let is_led = health::is_led(views);
         let node = match working_leader(views, 0) {
             Some((leader, _)) if is_led => leader,
-            _ => {
-                let applied = |status: &v1::NodeStatus| -> u128 {
-                    status.groups.iter().map(|group| u128::from(group.applied_index)).sum()
-                };
-                let up = views.iter().filter(|view| views::state(views, view) == NodeState::Up);
-                up.max_by_key(|view| view.status.as_ref().map_or(0, applied))?.info.name.as_str()
-            }
+            _ => best_copy(views)?,
         };
         Some(Reader { client: state.clients.get(node)?.clone(), local: (!is_led).then(|| node.to_owned()) })
     }
@@ -294,6 +288,19 @@ impl Watch {
         }
         Ok(())
     }
+}
+
+/// The node that has applied most. One that has started after the quorum was lost comes last, because it shows no journal.
+pub(crate) fn best_copy(views: &[NodeView]) -> Option<&str> {
+    let up = views.iter().filter(|view| views::state(views, view) == NodeState::Up);
+    let up: Vec<_> =
+        up.filter_map(|view| Some((view.info.name.as_str(), view.status.as_ref().ok()?))).collect();
+    let lost_ms = up.iter().flat_map(|(_, status)| &status.groups).map(|group| group.without_quorum_ms).max();
+    let rank = |(_, status): &(&str, &v1::NodeStatus)| {
+        let applied: u128 = status.groups.iter().map(|group| u128::from(group.applied_index)).sum();
+        (status.uptime_seconds >= lost_ms.unwrap_or(0) / 1_000, applied)
+    };
+    Some(up.into_iter().max_by_key(rank)?.0)
 }
 
 /// Keeps a node's answer.

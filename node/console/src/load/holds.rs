@@ -32,6 +32,11 @@ pub(crate) enum Deadline {
 }
 
 impl Deadline {
+    /// Whether the leader is due to void the hold.
+    pub(crate) const fn has_passed(&self, now_us: i64) -> bool {
+        matches!(*self, Self::Time { at_us, is_suspended: false, .. } if at_us <= now_us)
+    }
+
     /// `listed` is the hold as the node lists it. None: the entry is not an open hold.
     fn of(journal: &v1::Journal, stored: &v1::StoredEntry, listed: Option<&v1::Hold>) -> Option<Self> {
         stored.fate.as_ref().filter(|fate| fate.state() == v1::fate::State::Open)?;

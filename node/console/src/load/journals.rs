@@ -1,9 +1,14 @@
 //! Reads a page of journals, and of one journal its newest entries, its frozen days and an account's statement.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
+use tercet_proto::v1::posting::Side;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use tokio::time::timeout;
 
 use crate::figures::{SECOND, now_us, rate};
 use crate::reader::{Problem, Reader, has_sessions, head, is_systems, together, unless};
@@ -12,7 +17,10 @@ const CARDS: u32 = 24;
 /// Of entries and of accounts on a page.
 pub(crate) const ROWS: u32 = 50;
 const DAYS: usize = 10;
-const STATEMENT_LINES: usize = 500;
+const STATEMENT_LINES: u32 = 500;
+/// So many lines behind a page are passed over to reach the totals of its period, within this time.
+const LINES_TO_TOTALS: u32 = 20_000;
+const TOTALS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A page of journals.
 #[derive(Debug, Clone, Default)]
@@ -47,14 +55,30 @@ pub(crate) enum BadSpan {
     Reversed,
 }
 
-/// A statement, or its beginning.
+/// A page of a statement.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Statement {
     pub(crate) period: v1::Period,
-    /// With debits, credits and closing balances only if `is_whole`.
-    pub(crate) balances: Vec<v1::DayBalance>,
+    /// Of the whole period. None: its last line is too far ahead.
+    pub(crate) totals: Option<Vec<v1::DayBalance>>,
     pub(crate) lines: Vec<v1::StatementLine>,
-    pub(crate) is_whole: bool,
+    pub(crate) next_page: String,
+}
+
+impl Statement {
+    /// For each currency of this page: the balance before its lines, their debits, their credits, and the balance after them. None: a
+    /// balance is no number.
+    pub(crate) fn page_totals(&self) -> Option<BTreeMap<&str, [i128; 4]>> {
+        let mut totals = BTreeMap::<&str, [i128; 4]>::new();
+        for line in &self.lines {
+            let [before, debits, credits, after] = totals.entry(&line.currency).or_default();
+            let sum = if line.side() == Side::Debit { &mut *debits } else { &mut *credits };
+            *sum += i128::from(line.amount);
+            *after = line.balance.parse().ok()?;
+            *before = after.checked_add(*debits - *credits)?;
+        }
+        Some(totals)
+    }
 }
 
 pub(super) async fn cards(reader: &Reader, page: &str, before: Option<&Cards>) -> Result<Cards, Problem> {
@@ -156,6 +180,7 @@ pub(super) async fn statement(
     journal: &str,
     account: &str,
     (from, to): (&str, &str),
+    page: &str,
 ) -> Result<Statement, Problem> {
     let request = v1::GetStatementRequest {
         journal: journal.into(),
@@ -163,21 +188,34 @@ pub(super) async fn statement(
         from_date: from.into(),
         to_date: to.into(),
         consistency: reader.consistency(),
+        page_size: STATEMENT_LINES,
+        page_token: page.into(),
         ..Default::default()
     };
-    let read = reader.client.statement_beginning(&request, STATEMENT_LINES).await?;
-    let (mut statement, mut closing) =
-        (Statement { is_whole: read.is_whole, ..Default::default() }, Vec::new());
+    let mut statement = statement_page(reader, &request).await?;
+    if !statement.next_page.is_empty() {
+        let rest = v1::GetStatementRequest {
+            page_size: LINES_TO_TOTALS,
+            page_token: statement.next_page.clone(),
+            ..request
+        };
+        if let Ok(Ok(rest)) = timeout(TOTALS_TIMEOUT, statement_page(reader, &rest)).await {
+            statement.totals = rest.totals;
+        }
+    }
+    Ok(statement)
+}
+
+async fn statement_page(reader: &Reader, request: &v1::GetStatementRequest) -> Result<Statement, Problem> {
+    let read = reader.client.statement_beginning(request, request.page_size as usize).await?;
+    let (mut statement, mut closing) = (Statement::default(), Vec::new());
     for message in read.messages {
         statement.period = message.period.unwrap_or(statement.period);
-        statement.balances.extend(message.opening);
         statement.lines.extend(message.lines);
+        statement.next_page = message.next_page_token;
         closing.extend(message.closing);
     }
-    statement.lines.truncate(STATEMENT_LINES);
-    if statement.is_whole {
-        statement.balances = closing;
-    }
+    statement.totals = read.is_whole.then_some(closing);
     Ok(statement)
 }
 

@@ -8,7 +8,9 @@ use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_ACCOUNT_BYTES, MAX_JOURNAL_PA
 use tercet_proto::reason::Reason;
 use tercet_proto::text::is_hidden;
 use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
+use tercet_proto::v1::link::Relation;
 use tokio::time::{Instant, timeout_at};
 
 use super::holds::{self, Deadline};
@@ -33,6 +35,14 @@ pub(crate) struct Voucher {
     pub(crate) trail: Vec<v1::StoredEntry>,
     /// Where links were looked for, or why they were not. None: that is still to be done.
     pub(crate) searched: Option<Result<Searched, Problem>>,
+}
+
+/// What reversals and returns have undone of a payment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Undoing {
+    pub(crate) is_whole: bool,
+    /// None: there are both, or they were not all found.
+    pub(crate) relation: Option<Relation>,
 }
 
 /// What a look-up of references has covered.
@@ -70,13 +80,31 @@ impl Voucher {
     pub(crate) fn references(&self) -> v1::References {
         let mut own =
             self.stored.entry.as_ref().and_then(|entry| entry.references.clone()).unwrap_or_default();
-        let is_its_hold = |one: &&v1::Entry| {
-            one.kind() == v1::entry::Kind::Hold && link_of(&self.stored) == Some(one.key.as_str())
-        };
+        let is_its_hold =
+            |one: &&v1::Entry| one.kind() == Kind::Hold && link_of(&self.stored) == Some(one.key.as_str());
         if let Some(hold) = self.trail.iter().flat_map(|one| &one.entry).find(is_its_hold) {
             own.fill_from(hold.references.clone().unwrap_or_default());
         }
         own
+    }
+
+    /// What is undone of the entry, or of what the POSTs of a hold have paid. None: nothing, as far as is known.
+    pub(crate) fn undoing(&self) -> Option<Undoing> {
+        let is_hold = is_booked_as(&self.stored, Kind::Hold);
+        let paid: Vec<&v1::StoredEntry> = match is_hold {
+            true => linking(&self.trail, &self.stored, Kind::Post).collect(),
+            false => vec![&self.stored],
+        };
+        paid.iter().find(|one| one.undone.is_some())?;
+        let has_all = matches!(&self.searched, Some(Ok(searched)) if searched.is_whole);
+        let are_undone =
+            paid.iter().all(|one| one.undone.as_ref().is_some_and(|undone| undone.left.is_empty()));
+        let reversals = paid.iter().flat_map(|one| linking(&self.trail, one, Kind::Reversal));
+        let mut relations = reversals.filter_map(|one| Some(one.entry.as_ref()?.link.as_ref()?.relation()));
+        Some(Undoing {
+            is_whole: are_undone && (!is_hold || has_all && self.deadline.is_none()),
+            relation: relations.next().filter(|first| has_all && relations.all(|other| other == *first)),
+        })
     }
 
     pub(super) fn is_pending(&self) -> bool {
@@ -116,6 +144,30 @@ fn key_of(stored: &v1::StoredEntry) -> &str {
 
 fn link_of(stored: &v1::StoredEntry) -> Option<&str> {
     Some(&stored.entry.as_ref()?.link.as_ref()?.key)
+}
+
+fn is_booked_as(stored: &v1::StoredEntry, kind: Kind) -> bool {
+    stored.refused.is_none() && stored.entry.as_ref().is_some_and(|entry| entry.kind() == kind)
+}
+
+/// The booked entries of a kind that link to `target`.
+fn linking<'a>(
+    entries: &'a [v1::StoredEntry],
+    target: &'a v1::StoredEntry,
+    kind: Kind,
+) -> impl Iterator<Item = &'a v1::StoredEntry> {
+    entries.iter().filter(move |one| is_booked_as(one, kind) && link_of(one) == Some(key_of(target)))
+}
+
+/// Reads the reversed POSTs again, because a search does not tell how much of them is undone.
+async fn add_undone(reader: &Reader, journal: &str, found: &mut [v1::StoredEntry]) -> Result<(), Problem> {
+    for at in 0..found.len() {
+        if is_booked_as(&found[at], Kind::Post) && linking(found, &found[at], Kind::Reversal).next().is_some()
+        {
+            found[at] = reader.entry(journal, By::Seq(found[at].seq)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Asks for the node's own copy first, which costs no round among the voters: that will do if it reaches the journal's head.
@@ -158,13 +210,14 @@ async fn linking_to(
     mut keys: BTreeSet<String>,
     from: &str,
 ) -> Result<(Vec<v1::StoredEntry>, Searched), Problem> {
-    let is_post = |one: &v1::StoredEntry| one.entry.iter().any(|entry| entry.kind() == v1::entry::Kind::Post);
+    let is_post = |one: &v1::StoredEntry| one.entry.iter().any(|entry| entry.kind() == Kind::Post);
     loop {
         let (mut found, searched) = find(reader, journal, keys.iter().cloned().collect(), from).await?;
         found.retain(|one| link_of(one).is_some_and(|key| keys.contains(key)));
         let before = keys.len();
         keys.extend(found.iter().filter(|one| is_post(one)).map(|one| key_of(one).to_owned()));
         if keys.len() == before || !searched.is_whole {
+            add_undone(reader, &journal.name, &mut found).await?;
             return Ok((found, searched));
         }
     }
@@ -194,8 +247,8 @@ pub(super) async fn voucher(
         None => Some(finding.await),
     };
     let searched = found.map(|found| {
-        let (linking, searched) = found?;
-        trail.extend(linking.into_iter().map(|one| (one.seq, one)));
+        let (linked, searched) = found?;
+        trail.extend(linked.into_iter().map(|one| (one.seq, one)));
         Ok(searched)
     });
     Ok(Voucher { journal, stored, deadline, trail: trail.into_values().collect(), searched })

@@ -34,7 +34,7 @@ fn headline(lang: Lang, kind: &str) -> (Tone, &'static str) {
     }
 }
 
-pub(super) fn notices(&Context { lang, cluster, .. }: &Context<'_>) -> Html {
+pub(super) fn histories(&Context { lang, cluster, .. }: &Context<'_>) -> Html {
     html! {
         @for history in tercet_health::unsalvaged(&cluster.views) {
             (notice(Tone::Warn, html! {
@@ -43,7 +43,15 @@ pub(super) fn notices(&Context { lang, cluster, .. }: &Context<'_>) -> Html {
                 (lang.t("For the next step, run ", "查看下一步操作：")) code { "tercet recovery status" }
             }))
         }
-        @for alarm in views::clearing_alarms(&cluster.views) {
+    }
+}
+
+/// With a `journal`, only its own alarms and those of the calendar.
+pub(super) fn notices(&Context { lang, cluster, .. }: &Context<'_>, journal: Option<&str>) -> Html {
+    let mut alarms = views::clearing_alarms(&cluster.views);
+    alarms.retain(|alarm| alarm.journal.is_empty() || journal.is_none_or(|journal| journal == alarm.journal));
+    html! {
+        @for alarm in alarms {
             @let (tone, words) = headline(lang, &alarm.kind);
             (notice(tone, html! {
                 strong { (words) (lang.t(".", "。")) } " "

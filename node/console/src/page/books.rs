@@ -6,8 +6,8 @@ use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
 use super::Context;
-use super::journals::heading;
-use super::parts::{badge, columns, command, fact, figure, notice, text};
+use super::journals::{heading, quoted_id};
+use super::parts::{badge, columns, command, fact, figure, notice, pager, text};
 use crate::figures::{amount, hex, moment, total};
 use crate::load::journals::Statement;
 use crate::route::View;
@@ -22,6 +22,7 @@ pub(super) fn accounts(context: &Context<'_>, journal: &v1::Journal, page: &v1::
         lang.t("Available", "可用额度"),
         lang.t("Balance", "余额"),
     ];
+    let at = |page: &str| View::Accounts { journal: journal.name.clone(), page: page.into() };
     figures.extend((journal.session_caps_from > 0).then(|| lang.t("Available to hold", "可圈存额度")));
     html! {
         (heading(context, journal))
@@ -39,18 +40,17 @@ pub(super) fn accounts(context: &Context<'_>, journal: &v1::Journal, page: &v1::
                     } } }
                 }
             }
-            @if !page.next_page_token.is_empty() {
-                a .button href=(View::Accounts { journal: journal.name.clone(), page: page.next_page_token.clone() }.href(lang)) {
-                    (lang.t("More accounts", "更多账户"))
-                }
-            }
+            (pager(lang, [
+                (lang.t("First page", "首页"), Some(at("")).filter(|first| first != context.view)),
+                (lang.t("More accounts", "更多账户"), (!page.next_page_token.is_empty()).then(|| at(&page.next_page_token))),
+            ]))
         }
     }
 }
 
 /// Chooses the dates of a statement.
 pub(super) fn period_form(&Context { lang, view, .. }: &Context<'_>, period: Option<&v1::Period>) -> Html {
-    let View::Statement { journal, account, from, to } = view else { return html! {} };
+    let View::Statement { journal, account, from, to, .. } = view else { return html! {} };
     let (from, to) = period.map_or((from, to), |period| (&period.from_date, &period.to_date));
     html! {
         form .fields action="statement" {
@@ -65,8 +65,10 @@ pub(super) fn period_form(&Context { lang, view, .. }: &Context<'_>, period: Opt
 }
 
 pub(super) fn statement(context: &Context<'_>, journal: &v1::Journal, statement: &Statement) -> Html {
-    let View::Statement { account, .. } = context.view else { return html! {} };
-    let (lang, Statement { period, balances, lines, is_whole }) = (context.lang, statement);
+    let View::Statement { account, from: asked_from, to: asked_to, page, .. } = context.view else {
+        return html! {};
+    };
+    let (lang, Statement { period, totals, lines, next_page }) = (context.lang, statement);
     let v1::Period { from_date: from, to_date: to, .. } = period;
     let names = [
         lang.t("Opening", "期初余额"),
@@ -74,6 +76,30 @@ pub(super) fn statement(context: &Context<'_>, journal: &v1::Journal, statement:
         lang.t("Credits", "贷方发生额"),
         lang.t("Closing", "期末余额"),
     ];
+    let page_names = [
+        lang.t("Brought forward", "承前页"),
+        lang.t("Debits on this page", "本页借方合计"),
+        lang.t("Credits on this page", "本页贷方合计"),
+        lang.t("Carried forward", "过次页"),
+    ];
+    // A token fits only the dates as they were asked for.
+    let at = |page: &str| View::Statement {
+        journal: journal.name.clone(),
+        account: account.clone(),
+        from: asked_from.clone(),
+        to: asked_to.clone(),
+        page: page.into(),
+    };
+    let pages = || {
+        pager(
+            lang,
+            [
+                (lang.t("First page", "首页"), (!page.is_empty()).then(|| at(""))),
+                (lang.t("Next page", "下一页"), (!next_page.is_empty()).then(|| at(next_page))),
+            ],
+        )
+    };
+    let page_totals = statement.page_totals().filter(|_| !(page.is_empty() && next_page.is_empty()));
     html! {
         (heading(context, journal))
         section #statement.card data-region {
@@ -88,22 +114,48 @@ pub(super) fn statement(context: &Context<'_>, journal: &v1::Journal, statement:
                 }
                 (period_form(context, Some(period)))
             }
-            @for row in balances {
+            @for row in totals.iter().flatten() {
                 dl .totals {
-                    @for (name, minor) in names.iter().zip([&row.opening, &row.debits, &row.credits, &row.closing]).take(if *is_whole { 4 } else { 1 }) {
+                    @for (name, minor) in names.iter().zip([&row.opening, &row.debits, &row.credits, &row.closing]) {
                         (fact(name, html! { (total(lang, journal, minor, &row.currency)) " " small { (row.currency) } }))
                     }
                 }
             }
-            @if !is_whole {
-                @let count = lines.len();
-                (notice(Tone::Warn, html! { (say!(lang, "Incomplete: only the first {count} lines are shown. For all of them:", "不完整：仅显示前 {count} 行。完整对账单请执行：")) }))
+            @if totals.is_none() {
+                (notice(Tone::Plain, html! { (lang.t(
+                    "The period is long, so its totals are on its last pages. For the whole statement:",
+                    "该期间的记录较多，期间合计见最后几页。完整对账单请执行：",
+                )) }))
                 (command(&format!("tercet statement --journal {} --from {from} --to {to} -- '{}'", journal.name, account.replace('\'', r"'\''"))))
             }
+            @for (currency, sums) in page_totals.unwrap_or_default() {
+                dl .totals.page {
+                    @for (name, minor) in page_names.iter().zip(sums) {
+                        (fact(name, html! { (amount(lang, journal, minor, currency)) " " small { (currency) } }))
+                    }
+                }
+            }
+            @if lines.iter().any(|line| line.hold_unread) {
+                (notice(Tone::Warn, html! { (lang.t(
+                    "Some references may be missing, because their holds are offloaded and cannot be read. The amounts are complete.",
+                    "部分圈存已转存且暂时无法读取，可能缺少其参考号。金额是完整的。",
+                )) }))
+            }
+            (pages())
             @if lines.is_empty() { p .muted { (lang.t("Nothing was booked on this account in these dates.", "该账户在此期间没有发生额。")) } }
             @else { (statement_lines(lang, journal, lines)) }
+            (pages())
         }
     }
+}
+
+/// As in `tercet statement`.
+fn reference(line: &v1::StatementLine) -> &str {
+    let of_settlement = line.settlement.as_ref().map(|settlement| settlement.reference.as_str());
+    of_settlement
+        .filter(|name| !name.is_empty())
+        .or_else(|| quoted_id(line.references.as_ref()?))
+        .unwrap_or(&line.key)
 }
 
 fn statement_lines(lang: Lang, journal: &v1::Journal, lines: &[v1::StatementLine]) -> Html {
@@ -111,7 +163,7 @@ fn statement_lines(lang: Lang, journal: &v1::Journal, lines: &[v1::StatementLine
         lang.t("Seq", "序号"),
         lang.t("Date", "会计日"),
         lang.t("Kind", "类型"),
-        lang.t("Key", "幂等键"),
+        lang.t("Reference", "参考号"),
         lang.t("Counterparty", "对方账户"),
         lang.t("Currency", "币种"),
     ];
@@ -123,7 +175,7 @@ fn statement_lines(lang: Lang, journal: &v1::Journal, lines: &[v1::StatementLine
                 td .tight { a href=(View::entry(&journal.name, line.seq).href(lang)) { "#" (line.seq) } }
                 td .tight.muted { (line.date) }
                 td .tight { (lang.kind(&v1::Entry { kind: line.kind, link: line.link.clone().map(Box::new), ..Default::default() })) }
-                td .key.muted { (text(&line.key)) }
+                td .key.muted { (text(reference(line))) }
                 td { (text(&line.counterparty)) }
                 td { (line.currency) }
                 @for (column, side) in figures.iter().zip([Side::Debit, Side::Credit]) {
@@ -137,6 +189,9 @@ fn statement_lines(lang: Lang, journal: &v1::Journal, lines: &[v1::StatementLine
 
 pub(super) fn days(context: &Context<'_>, journal: &v1::Journal, days: &[v1::Day]) -> Html {
     let lang = context.lang;
+    let until = |date: &str| View::Days { journal: journal.name.clone(), date: date.into() };
+    let older =
+        days.last().filter(|last| !last.previous_date.is_empty()).map(|last| until(&last.previous_date));
     html! {
         (heading(context, journal))
         @if days.is_empty() {
@@ -146,9 +201,7 @@ pub(super) fn days(context: &Context<'_>, journal: &v1::Journal, days: &[v1::Day
             )) } }
         }
         @for day in days { (day_card(lang, &journal.name, day)) }
-        @if let Some(last) = days.last().filter(|last| !last.previous_date.is_empty()) {
-            p { a .button href=(View::Days { journal: journal.name.clone(), date: last.previous_date.clone() }.href(lang)) { (lang.t("Older", "更早")) } }
-        }
+        (pager(lang, [(lang.t("Newest", "最新"), Some(until("")).filter(|newest| newest != context.view)), (lang.t("Older", "更早"), older)]))
     }
 }
 

@@ -3,7 +3,7 @@
 use maud::{Html, html};
 
 use super::Context;
-use super::parts::{at, badge, columns, needs, text};
+use super::parts::{at, badge, columns, needs, pager, text};
 use crate::figures::{SECOND, clock, duration, exact_moment, moment, percent};
 use crate::history::{History, Span, Spans};
 use crate::route::View;
@@ -153,9 +153,10 @@ fn list(
                     } }
                 }
             }
-            @if let Some(last) = merged.get(ROWS - 1) {
-                a .button href=(View::Events { minutes, before_us: last.event.at_us }.href(lang)) { (lang.t("Older", "更早")) }
-            }
+            (pager(lang, [
+                (lang.t("Newest", "最新"), (before_us != 0).then_some(View::Events { minutes, before_us: 0 })),
+                (lang.t("Older", "更早"), merged.get(ROWS - 1).map(|last| View::Events { minutes, before_us: last.event.at_us })),
+            ]))
         }
     }
 }

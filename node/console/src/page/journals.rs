@@ -7,15 +7,16 @@ use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::posting::Side;
 
 use super::Context;
-use super::parts::{badge, button_to, columns, command, fact, notice, text};
+use super::parts::{badge, button_to, columns, command, fact, notice, pager, text};
 use crate::figures::{amount, moment};
-use crate::load::journals::{BadSpan, Card, Cards, Span};
+use crate::load::journals::{BadSpan, Card, Cards, ROWS, Span};
 use crate::load::purposes::Purposes;
 use crate::reader::{has_sessions, head, is_systems};
 use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
 
-pub(super) fn cards(&Context { lang, viewer, .. }: &Context<'_>, page: &Cards) -> Html {
+pub(super) fn cards(&Context { lang, view, viewer, .. }: &Context<'_>, page: &Cards) -> Html {
+    let at = |page: &str| View::Journals { page: page.into() };
     html! {
         div .title { h1 { (lang.t("Journals", "账簿")) } }
         div #journals.cards data-region { @for one in &page.cards { (card(lang, one)) } }
@@ -28,9 +29,10 @@ pub(super) fn cards(&Context { lang, viewer, .. }: &Context<'_>, page: &Cards) -
                 (command("tercet journal create --help"))
             }
         }
-        @if !page.next_page.is_empty() {
-            p { a .button href=(View::Journals { page: page.next_page.clone() }.href(lang)) { (lang.t("More journals", "更多账簿")) } }
-        }
+        (pager(lang, [
+            (lang.t("First page", "首页"), Some(at("")).filter(|first| first != view)),
+            (lang.t("More journals", "更多账簿"), (!page.next_page.is_empty()).then(|| at(&page.next_page))),
+        ]))
     }
 }
 
@@ -88,6 +90,14 @@ pub(super) fn heading(&Context { lang, view, .. }: &Context<'_>, journal: &v1::J
     }
 }
 
+/// Where the newer and the older page end, in a list from seq `first` to `last`. 0 is the newest page. None: there is no such page.
+pub(super) fn neighbours(shown: &[v1::StoredEntry], first: u64, last: u64) -> [Option<u64>; 2] {
+    let newer =
+        shown.first().filter(|newest| newest.seq < last).map(|newest| newest.seq.saturating_add(ROWS.into()));
+    let older = shown.last().filter(|oldest| oldest.seq > first).map(|oldest| oldest.seq - 1);
+    [newer.map(|to| if to < last { to } else { 0 }), older]
+}
+
 pub(super) fn entries(
     context: &Context<'_>,
     journal: &v1::Journal,
@@ -97,11 +107,21 @@ pub(super) fn entries(
     let lang = context.lang;
     let is_paused = matches!(context.view, View::Entries { to, .. } if *to > 0);
     let until = |to| View::Entries { journal: journal.name.clone(), to };
-    let (newest, oldest) =
-        (entries.first().map_or(0, |one| one.seq), entries.last().map_or(0, |one| one.seq));
+    let newest = entries.first().map_or(0, |one| one.seq);
     let by_time =
         View::Span { journal: journal.name.clone(), since: String::new(), until: String::new(), to: 0 };
     let newer = crate::figures::entries(lang, head(journal).saturating_sub(newest));
+    let [newer_page, older_page] = neighbours(entries, 1, head(journal)).map(|to| to.map(until));
+    let pages = |by_time| {
+        pager(
+            lang,
+            [
+                (lang.t("Newer", "较新"), newer_page.clone()),
+                (lang.t("Older", "更早"), older_page.clone()),
+                (lang.t("By time", "按时间查询"), by_time),
+            ],
+        )
+    };
     html! {
         (heading(context, journal))
         section .card {
@@ -113,12 +133,12 @@ pub(super) fn entries(
                     }))
                 }
             }
+            (pages(Some(by_time)))
             div #entries data-region {
                 @if entries.is_empty() { p .muted { (lang.t("This journal has no entry yet.", "该账簿暂无分录。")) } }
                 @else { (table(lang, journal, entries, 0, purposes)) }
             }
-            a .button href=(by_time.href(lang)) { (lang.t("By time", "按时间查询")) } " "
-            @if oldest > 1 { a .button href=(until(oldest - 1).href(lang)) { (lang.t("Older", "更早")) } }
+            (pages(None))
         }
     }
 }
@@ -132,14 +152,14 @@ pub(super) fn span(
 ) -> Html {
     let lang = context.lang;
     let View::Span { since, until, .. } = context.view else { return html! {} };
-    let older =
-        span.as_ref().ok().and_then(|span| span.entries.last().filter(|oldest| oldest.seq > span.first_seq));
-    let older = older.map(|oldest| View::Span {
-        journal: journal.name.clone(),
-        since: since.clone(),
-        until: until.clone(),
-        to: oldest.seq - 1,
+    let ends = span.as_ref().map_or([None; 2], |span| {
+        neighbours(&span.entries, span.first_seq, span.first_seq.saturating_add(span.count).saturating_sub(1))
     });
+    let at =
+        |to| View::Span { journal: journal.name.clone(), since: since.clone(), until: until.clone(), to };
+    let pages = || {
+        pager(lang, [(lang.t("Newer", "较新"), ends[0].map(at)), (lang.t("Older", "更早"), ends[1].map(at))])
+    };
     html! {
         (heading(context, journal))
         section .card {
@@ -150,6 +170,7 @@ pub(super) fn span(
                 label { (lang.t("Before (UTC)", "截止时间（UTC，不含）")) input type="datetime-local" step="1" name="until" value=(until); }
                 button .button { (lang.t("Show", "查询")) }
             }
+            (pages())
             div #entries data-region {
                 @match span {
                     Err(BadSpan::Reversed) => { (notice(Tone::Warn, html! {
@@ -167,7 +188,7 @@ pub(super) fn span(
                     }
                 }
             }
-            @if let Some(older) = older { a .button href=(older.href(lang)) { (lang.t("Older", "更早")) } }
+            (pages())
         }
     }
 }
@@ -215,9 +236,18 @@ pub(super) fn table(
 
 /// What a bank would quote. The key of an imported entry is a hash, so one of its references stands in.
 fn reference(entry: &v1::Entry) -> &str {
-    let references = entry.references.iter().filter(|_| entry.key.starts_with("iso:"));
-    let mut ids = references.flat_map(|of| [&of.end_to_end_id, &of.transaction_id, &of.uetr]);
-    ids.find(|id| !id.is_empty() && *id != "NOTPROVIDED").unwrap_or(&entry.key)
+    entry
+        .references
+        .as_ref()
+        .filter(|_| entry.key.starts_with("iso:"))
+        .and_then(quoted_id)
+        .unwrap_or(&entry.key)
+}
+
+/// The one of some references that a person is most likely to know.
+pub(super) fn quoted_id(of: &v1::References) -> Option<&str> {
+    let ids = [&of.transaction_id, &of.end_to_end_id, &of.uetr].map(String::as_str);
+    ids.into_iter().find(|id| !id.is_empty() && *id != "NOTPROVIDED")
 }
 
 /// The sum of one side in each currency.

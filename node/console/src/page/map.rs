@@ -11,6 +11,7 @@ use tercet_proto::views::{self, NodeState, NodeView};
 
 use super::Context;
 use super::parts::{badge, bar, button_to, link};
+use crate::contact::Contact;
 use crate::figures::{duration, ms_between};
 use crate::health::{self, Health, working_leader};
 use crate::route::View;
@@ -74,6 +75,7 @@ pub(super) fn standing<'a>(
         (NodeState::NoMember, _) => (Tone::Warn, lang.t("No member", "非成员")),
         _ if matches!(role, Some(GroupRole::Stopped | GroupRole::Quarantined)) => (Tone::Bad, word),
         (_, Some(State::Silent)) => (Tone::Bad, lang.t("Cut off", "与主节点失联")),
+        _ if health.contact(view) == Contact::Lost => (Tone::Bad, lang.t("Cut off", "已失联")),
         (_, Some(State::TakesNoEntries)) => (Tone::Warn, lang.t("Takes no entries", "暂停写入")),
         (_, Some(State::Behind(_))) => (Tone::Warn, lang.t("Behind", "日志落后")),
         _ if leader.is_none() && health.is_stopped(group) => (Tone::Warn, lang.t("No leader", "无主节点")),
@@ -130,7 +132,8 @@ impl Map<'_> {
         let is_on = self.loss.is_some_and(|loss| id_of(loss) == id);
         let has_forecast =
             self.leader.is_some_and(|(_, leader)| leader.losses.iter().any(|loss| id_of(loss) == id));
-        let is_missing = nodes.iter().all(|node| !self.health.serves(node));
+        let is_missing = nodes.iter().all(|node| self.health.contact(node) == Contact::Lost);
+        let runs = nodes.iter().any(|node| views::state(&self.context.cluster.views, node) == NodeState::Up);
         let is_down = is_missing && !nodes.iter().any(|node| self.health.may_serve_unseen(self.group, node));
         let title = if kind == "zone" {
             say!(lang, "Datacenter {name}", "数据中心 {name}")
@@ -145,7 +148,8 @@ impl Map<'_> {
                 div .head {
                     @if kind == "zone" { h3 { (title) } } @else { h2 { (title) } }
                     span {
-                        @if is_down { (badge(Tone::Bad, lang.t("Down", "不可用"))) }
+                        @if is_down && runs { (badge(Tone::Bad, lang.t("Cut off", "已失联"))) }
+                        @else if is_down { (badge(Tone::Bad, lang.t("Down", "不可用"))) }
                         @else if is_missing { (badge(Tone::Warn, lang.t("Unknown", "状态不明"))) }
                     }
                     @if has_forecast {
@@ -167,9 +171,10 @@ impl Map<'_> {
         let (tone, word) = standing(self.context, self.health, self.group, view);
         let known =
             self.leader.and_then(|(_, leader)| Some((leader, health::replica(leader, view.info.id)?)));
+        // That a node answers the console says nothing of its contact with the cluster.
+        let last_answer_us = cluster.heard_us.get(name).filter(|_| view.status.is_err());
         let heard_ms = known.and_then(|(_, known)| known.last_contact_ms);
-        let heard_ms =
-            heard_ms.or_else(|| cluster.heard_us.get(name).map(|heard| ms_between(*heard, now_us)));
+        let heard_ms = heard_ms.or_else(|| last_answer_us.map(|heard| ms_between(*heard, now_us)));
         let index = views::group_of(view, self.group).map(|status| format_count(status.last_index));
         let faults = self.health.faults.labels(lang, name);
         let tone = if faults.is_empty() { tone } else { tone.max(Tone::Warn) };
@@ -196,6 +201,8 @@ impl Map<'_> {
                 @if leads.is_none() {
                     p { (match heard_ms.map(|ms| duration(lang, ms)) {
                         Some(ago) => say!(lang, "Heard {ago} ago", "{ago}前联系"),
+                        None if view.status.is_ok() && known.is_some() => say!(lang, "Not heard by the leader", "主节点未收到其响应"),
+                        None if view.status.is_ok() => say!(lang, "Answers the console", "可响应控制台"),
                         None => say!(lang, "Never heard", "从未联系"),
                     }) }
                 }

@@ -34,7 +34,8 @@ pub(super) fn screen(
         div .notices data-region {
             @if groups.len() > 1 { (group_choice(context, health, &groups, group)) }
             @if !cluster.unheard.is_empty() { (notice(Tone::Bad, text(&cluster.unheard))) }
-            (alarms::notices(context))
+            (alarms::histories(context))
+            (alarms::notices(context, None))
         }
         (map::map(context, health, group, loss))
         div .notices data-region { @if let Some(loss) = loss { (what_if(lang, loss)) } }

@@ -74,6 +74,13 @@ pub(super) fn button_to(lang: Lang, view: &View, button: Html) -> Html {
     }
 }
 
+/// Links to other pages of a list, each with its word. Those without a view are left out.
+pub(super) fn pager<const N: usize>(lang: Lang, links: [(&str, Option<View>); N]) -> Html {
+    html! {
+        div .pager { @for (word, view) in links { @if let Some(view) = view { a .button href=(view.href(lang)) { (word) } } } }
+    }
+}
+
 /// Stands in for a panel that the viewer may not see.
 pub(super) fn needs(lang: Lang, roles: &str) -> Html {
     notice(

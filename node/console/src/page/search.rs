@@ -17,11 +17,8 @@ use crate::words::{Lang, Tone, say};
 /// Of journals that are named in a list.
 const NAMED: usize = 8;
 
-pub(super) fn screen(
-    &Context { lang, view, .. }: &Context<'_>,
-    search: &Search,
-    purposes: &Purposes,
-) -> Html {
+pub(super) fn screen(context: &Context<'_>, search: &Search, purposes: &Purposes) -> Html {
+    let Context { lang, view, .. } = *context;
     let View::Search { text: asked, journal: scope, from } = view else { return html! {} };
     let asked = asked.trim();
     let all = |is_meant: &dyn Fn(&Found) -> bool| {
@@ -78,7 +75,7 @@ pub(super) fn screen(
                 } }
             } }
         }
-        @if let Some(meant) = &search.voucher { (voucher(lang, meant, purposes)) }
+        @if let Some(meant) = &search.voucher { (voucher(context, meant, purposes)) }
         @for found in &with_hits {
             @let is_in_trail = |seq| search.voucher.iter().flat_map(|meant| &meant.trail).any(|one| one.seq == seq);
             @if !found.entries.iter().all(|one| is_in_trail(one.seq)) {

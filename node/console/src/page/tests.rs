@@ -123,7 +123,13 @@ fn shows(cluster: &Cluster, history: &History, view: &View, known: &Known, texts
 
 fn read(content: Content) -> Known {
     Known {
-        read: Some(Arc::new(Read { content, purposes: Default::default(), at_us: NOW, local: None })),
+        read: Some(Arc::new(Read {
+            content,
+            purposes: Default::default(),
+            at_us: NOW,
+            local: None,
+            is_unsalvaged: false,
+        })),
         problem: None,
     }
 }
@@ -367,12 +373,9 @@ fn the_banner_begins_with_the_cause_and_the_map_draws_it() {
                 (0..4).for_each(|other| cut(all, other, 4));
                 leader(all).replicas[4].last_contact_ms = Some(9_000);
             },
-            [
-                "The links from a1, a2, b1 and b2 to c1 are dead.",
-                "节点 a1、a2、b1 和 b2 与 c1 之间的链路已中断。",
-            ],
-            &["Datacenter c is out of contact.", "data-from=\"a1\" data-to=\"c1\""],
-            &["数据中心 c 已失联。"],
+            ["Datacenter c is out of contact.", "数据中心 c 已失联。"],
+            &["class=\"lost\" data-to=\"c1\"", "badge bad\">Cut off<"],
+            &["badge bad\">已失联<"],
         ),
         (
             |all| [(1, 2), (1, 3), (2, 3)].into_iter().for_each(|(from, to)| cut(all, from, to)),
@@ -437,6 +440,87 @@ fn the_banner_begins_with_the_cause_and_the_map_draws_it() {
         page([&[&first, "<em>Accepting payments.</em>"], &[&chinese_first, "<em>正常受理支付。</em>"]]);
         assert!(!page([english, chinese]).contains("without losing data"), "{causes:?}");
     }
+}
+
+/// Every node probes every other. `silent` says for how long one has had no answer from another.
+fn probe(cluster: &mut Cluster, silent: impl Fn(&str, &str) -> u64) {
+    let all: Vec<v1::NodeInfo> = cluster.views.iter().map(|view| view.info.clone()).collect();
+    for (at, from) in all.iter().enumerate() {
+        let link = |to: &v1::NodeInfo| v1::LinkStatus {
+            node_id: to.id,
+            silent_ms: silent(&from.name, &to.name),
+            ..Default::default()
+        };
+        node(cluster, at).links = all.iter().filter(|to| to.id != from.id).map(link).collect();
+    }
+}
+
+#[test]
+fn a_datacenter_is_out_of_contact_unless_another_one_still_reaches_it() {
+    const LOST: &str = "Datacenter b is out of contact.";
+    const PARTED: &str = "The link between datacenters a and b is dead.";
+    fn across(from: &str, to: &str, zones: [&str; 2]) -> bool {
+        [&from[..1], &to[..1]] == zones || [&to[..1], &from[..1]] == zones
+    }
+    fn around_b(from: &str, to: &str) -> bool {
+        from.starts_with('b') != to.starts_with('b')
+    }
+    // The links' silence, the nodes that the leader has never heard, whether it leads, the headline, and how many links are drawn as dead.
+    type Row = (fn(&str, &str) -> u64, std::ops::Range<usize>, bool, &'static str, usize);
+    let rows: &[Row] = &[
+        (|_, _| 0, 2..4, true, LOST, 0),
+        (|from, to| if (from, to) == ("a2", "b2") { 1_500 } else { 0 }, 2..4, true, LOST, 0),
+        (|from, to| if around_b(from, to) { 5_000 } else { 0 }, 2..4, true, LOST, 0),
+        (|from, to| if around_b(from, to) { 5_000 } else { 0 }, 0..0, false, LOST, 0),
+        (|from, to| if around_b(from, to) { 5_000 } else { 0 }, 1..5, true, LOST, 0),
+        (
+            |from, to| {
+                if across(from, to, ["a", "b"]) { 5_000 } else { u64::from((from, to) == ("c1", "b1")) }
+            },
+            2..4,
+            true,
+            LOST,
+            0,
+        ),
+        (|from, to| if across(from, to, ["a", "b"]) { 1_500 } else { 0 }, 2..4, true, LOST, 0),
+        (|from, to| if across(from, to, ["a", "b"]) { 5_000 } else { 0 }, 2..4, true, PARTED, 4),
+        (|from, to| if across(from, to, ["a", "b"]) { 5_000 } else { 0 }, 0..0, false, PARTED, 4),
+        (
+            |from, to| if (from, to) == ("a1", "b1") { 5_000 } else { 0 },
+            2..3,
+            true,
+            "The link between a1 and b1 is dead.",
+            1,
+        ),
+        (|_, _| 0, 1..5, true, "Payments wait for a node to catch up.", 0),
+    ];
+    for (row, (silent, unheard, is_led, headline, dead)) in rows.iter().enumerate() {
+        let mut cluster = healthy();
+        probe(&mut cluster, silent);
+        leader(&mut cluster).replicas[unheard.clone()].iter_mut().for_each(|one| one.last_contact_ms = None);
+        if !is_led {
+            lose(&mut cluster, 0..0, 2_000);
+        }
+        cluster.heard_us =
+            cluster.views.iter().map(|view| (view.info.name.clone(), NOW - SECOND / 2)).collect();
+        let page =
+            shows(&cluster, &History::default(), &View::of(Screen::Overview), &Known::default(), [&[], &[]]);
+        assert!(page.contains(&format!("<h1><strong>{headline}</strong>")), "row {row}: {page}");
+        assert_eq!(page.matches("class=\"dead\"").count(), *dead, "row {row}");
+        assert_eq!(page.contains("out of contact"), *headline == LOST, "row {row}");
+        assert!(!page.contains(">Down<") && !page.contains("Heard 500 ms ago"), "row {row}: {page}");
+    }
+}
+
+#[test]
+fn without_a_quorum_a_node_that_has_not_restarted_is_read() {
+    let mut cluster = healthy();
+    lose(&mut cluster, 0..3, 60_000);
+    (node(&mut cluster, 3).uptime_seconds, node(&mut cluster, 4).uptime_seconds) = (900, 20);
+    node(&mut cluster, 4).groups[0].applied_index = 7;
+    assert_eq!(crate::watch::best_copy(&cluster.views), Some("b2"));
+    node(&mut cluster, 4).uptime_seconds = 900;
+    assert_eq!(crate::watch::best_copy(&cluster.views), Some("c1"));
 }
 
 /// What the console cannot reach is down only if a node that answers misses it, too.
@@ -692,7 +776,7 @@ fn a_voucher_says_what_has_become_of_its_entry_and_a_search_where_it_has_looked(
     for (stored, texts) in [
         (payment(7), [&["Booked", "Debit", LARGEST, "#8"][..], &["借方", "贷方", "已记账"]]),
         (refused(7), [&["no effect on any balance"], &["不影响任何余额"]]),
-        (undone, [&["Undone"], &["已全额冲正"]]),
+        (undone, [&["Undone"], &["已全额退回"]]),
         (held, [&["Voided"], &["已解圈"]]),
     ] {
         content_shows(&View::entry("cnaps", 7), Content::Entry(Box::new(voucher(stored))), texts);
@@ -734,20 +818,32 @@ fn a_voucher_says_what_has_become_of_its_entry_and_a_search_where_it_has_looked(
 
 #[test]
 fn an_open_hold_shows_its_deadline_and_is_not_called_booked() {
-    let time = |is_own, is_suspended| Deadline::Time { at_us: 30 * SECOND, is_own, is_suspended };
+    let time = |is_own, is_suspended| Deadline::Time { at_us: NOW + 150 * SECOND, is_own, is_suspended };
     for (deadline, english, chinese) in [
-        (time(true, false), "00:00:30 UTC.</strong> It has its own time-out of 30 s.", "自带 30 秒的超时"),
-        (time(false, false), "time-out was 30 s when", "账簿的超时为 30 秒"),
-        (time(false, true), "00:00:30 UTC is suspended.", "超时已暂停"),
+        (
+            time(true, false),
+            "13:49:10 UTC.</strong> It has its own time-out of 2 min 30 s.",
+            "自带 2 分钟 30 秒的超时",
+        ),
+        (time(false, false), "time-out was 2 min 30 s when", "账簿的超时为 2 分钟 30 秒"),
+        (time(false, true), "13:49:10 UTC is suspended.", "超时已暂停"),
         (Deadline::Date("2026-01-06".into()), "Expires with business date 2026-01-06.", "营业日 2026-01-06"),
+        (
+            Deadline::Time { at_us: NOW, is_own: true, is_suspended: false },
+            "13:46:40 UTC has passed.",
+            "已于",
+        ),
         (Deadline::Never, "No deadline.", "无截止时间"),
         (Deadline::Unknown, "deadline is not known", "截止时间未知"),
     ] {
         let stored = v1::StoredEntry {
             entry: Some(v1::Entry { kind: v1::entry::Kind::Hold.into(), ..Default::default() }),
             fate: Some(v1::Fate { state: v1::fate::State::Open.into(), ..Default::default() }),
+            recorded_at_us: NOW,
             ..payment(7)
         };
+        let [badge, chinese_badge] =
+            if deadline.has_passed(NOW) { ["Overdue", "尚未解圈"] } else { ["Open hold", "圈存中"] };
         let voucher = Voucher {
             journal: journal(),
             stored,
@@ -755,9 +851,64 @@ fn an_open_hold_shows_its_deadline_and_is_not_called_booked() {
             trail: Vec::new(),
             searched: None,
         };
-        let texts: [&[&str]; 2] = [&[english, "Open hold"], &[chinese, "圈存中"]];
+        let texts: [&[&str]; 2] = [&[english, badge], &[chinese, chinese_badge]];
         let page = content_shows(&View::entry("cnaps", 7), Content::Entry(Box::new(voucher)), texts);
         assert!(!page.contains("Booked"), "{page}");
+    }
+}
+
+#[test]
+fn a_voucher_says_how_its_payment_was_undone_also_through_a_hold() {
+    use v1::entry::Kind::{Hold, Payment, Post, Reversal};
+    use v1::link::Relation::{Posts, Returns, Reverses};
+    // `left`: how many postings can still be undone.
+    let entry = |key: &str,
+                 kind: v1::entry::Kind,
+                 link: Option<(v1::link::Relation, &str)>,
+                 left: Option<usize>| {
+        let link = link.map(|(relation, key)| {
+            Box::new(v1::Link { relation: relation.into(), key: key.into(), ..Default::default() })
+        });
+        v1::StoredEntry {
+            entry: Some(v1::Entry { key: key.into(), kind: kind.into(), link, ..Default::default() }),
+            undone: left
+                .map(|left| v1::Undone { left: vec![v1::Posting::default(); left], ..Default::default() }),
+            ..Default::default()
+        }
+    };
+    let (hold, paid) = (|| entry("h", Hold, None, None), |left| entry("p", Payment, None, Some(left)));
+    let post = |key, left| entry(key, Post, Some((Posts, "h")), left);
+    let undo = |relation| entry("r", Reversal, Some((relation, "p")), None);
+    let in_vain = v1::StoredEntry { refused: Some(v1::Refusal::default()), ..undo(Reverses) };
+    for (trail, english, chinese) in [
+        (vec![paid(0), undo(Reverses)], ">Reversed<", "已全额冲正"),
+        (vec![paid(0), undo(Returns), in_vain], ">Returned<", "已全额退汇"),
+        (vec![paid(2), undo(Returns)], ">Returned in part<", "已部分退汇"),
+        (vec![paid(0), undo(Returns), undo(Reverses)], ">Undone<", "已全额退回"),
+        (vec![hold(), post("p", Some(0)), undo(Reverses)], ">Reversed<", "已全额冲正"),
+        (
+            vec![hold(), post("p", Some(0)), post("q", None), undo(Returns)],
+            ">Returned in part<",
+            "已部分退汇",
+        ),
+    ] {
+        let searched = Some(Ok(Searched { is_whole: true, ..Searched::default() }));
+        let voucher =
+            Voucher { journal: journal(), stored: trail[0].clone(), deadline: None, trail, searched };
+        content_shows(&View::entry("cnaps", 7), Content::Entry(Box::new(voucher)), [&[english], &[chinese]]);
+    }
+}
+
+#[test]
+fn pages_of_entries_lead_to_their_neighbours() {
+    // The newest and the oldest seq of a page, in a list from 11 to 200.
+    for (shown, expected) in [
+        ([200, 151], [None, Some(150)]),
+        ([150, 101], [Some(0), Some(100)]),
+        ([100, 51], [Some(150), Some(50)]),
+        ([50, 11], [Some(100), None]),
+    ] {
+        assert_eq!(journals::neighbours(&shown.map(payment), 11, 200), expected);
     }
 }
 
@@ -807,25 +958,36 @@ fn accounts_statements_and_days_are_shown() {
         Content::Accounts(journal(), page),
         [&["-184,467,440,737,095,516.14", ESCAPED], &["余额"]],
     );
-    for (is_whole, texts) in [
-        (true, [&["Closing", "0.07", LARGEST][..], &["期末余额"]]),
-        (false, [&["Incomplete", "tercet statement"], &["不完整"]]),
+    let totals = vec![v1::DayBalance { currency: "CNY".into(), closing: "7".into(), ..Default::default() }];
+    for (totals, next_page, texts) in [
+        (Some(totals.clone()), "", [&["Closing", "0.07", LARGEST, "TX-8"][..], &["期末余额"]]),
+        (
+            Some(totals),
+            "p",
+            [&["Closing", "page=p", "Brought forward</dt><dd>92,233,720,368,547,758.12"], &["下一页"]],
+        ),
+        (None, "p", [&["last pages", "tercet statement", "Carried forward</dt><dd>0.05"], &["期间合计"]]),
     ] {
         let line = v1::StatementLine {
             amount: i64::MAX,
             side: Side::Debit.into(),
             currency: "CNY".into(),
+            balance: "5".into(),
+            references: Some(v1::References { transaction_id: "TX-8".into(), ..Default::default() }),
             ..Default::default()
         };
-        let balances =
-            vec![v1::DayBalance { currency: "CNY".into(), closing: "7".into(), ..Default::default() }];
-        let statement = Statement { balances, lines: vec![line], is_whole, ..Statement::default() };
+        let has_totals = totals.is_some();
+        let statement =
+            Statement { totals, lines: vec![line], next_page: next_page.into(), ..Statement::default() };
         let page = content_shows(
             &View::statement("cnaps", ODD, ""),
             Content::Statement(journal(), statement),
             texts,
         );
-        assert_eq!(page.contains("Closing"), is_whole);
+        assert_eq!(
+            [page.contains("Closing"), page.contains("Carried forward")],
+            [has_totals, !next_page.is_empty()]
+        );
     }
     let view = View::Days { journal: "cnaps".into(), date: String::new() };
     let days = [0, 9].map(|seal_seq| v1::Day { date: "2026-01-05".into(), seal_seq, ..Default::default() });
@@ -947,11 +1109,21 @@ fn data_that_is_missing_local_or_old_says_so() {
             purposes: Default::default(),
             at_us: NOW - age * SECOND,
             local: Some("c1".into()),
+            is_unsalvaged: false,
         };
         let known = Known { read: Some(Arc::new(read)), problem: None };
         let page = shows(&healthy(), &History::default(), &view, &known, [&[english], &[chinese]]);
         assert_eq!(page.contains("screen stale"), age > 3);
     }
+    let mut recovering = healthy();
+    node(&mut recovering, 0).unsalvaged.push(v1::UnsalvagedHistory::default());
+    let incomplete: [&[&str]; 2] = [&["This answer may be incomplete."], &["此结果可能不完整"]];
+    let not_found = failed(Problem::Refused(Reason::EntryNotFound, String::new()));
+    shows(&recovering, &History::default(), &view, &not_found, incomplete);
+    let content = Content::Entries(journal(), Vec::new());
+    let earlier =
+        Read { content, purposes: Default::default(), at_us: NOW, local: None, is_unsalvaged: true };
+    with(&Known { read: Some(Arc::new(earlier)), problem: None }, incomplete);
     let denied = Cluster { is_denied: true, ..healthy() };
     let known = read(Content::Entries(journal(), vec![payment(1)]));
     assert!(

@@ -6,21 +6,27 @@ use tercet_proto::refusal::FIELD;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::fate::State;
+use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
+use super::Context;
 use super::journals::{summary, sums, table};
 use super::parts::{badge, fact, notice, problem, text};
-use crate::figures::{amount, duration, exact_moment, hex, moment, ms_between, total};
+use crate::figures::{amount, exact_duration, exact_moment, hex, moment, ms_between, total};
 use crate::load::holds::Deadline;
 use crate::load::purposes::Purposes;
-use crate::load::search::Voucher;
+use crate::load::search::{Undoing, Voucher};
 use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
 
 /// Of a payload, so many bytes are shown.
 const PAYLOAD_BYTES: usize = 4_096;
 
-pub(super) fn voucher(lang: Lang, voucher: &Voucher, purposes: &Purposes) -> Html {
+pub(super) fn voucher(
+    &Context { lang, now_us, .. }: &Context<'_>,
+    voucher: &Voucher,
+    purposes: &Purposes,
+) -> Html {
     let Voucher { journal, stored, .. } = voucher;
     let Some(entry) = &stored.entry else { return html! {} };
     html! {
@@ -30,7 +36,7 @@ pub(super) fn voucher(lang: Lang, voucher: &Voucher, purposes: &Purposes) -> Htm
                     p .muted { (lang.t("Voucher", "记账凭证")) " · " a href=(View::entries(&journal.name).href(lang)) { (journal.name) } }
                     h2 { (lang.kind(entry)) " #" (stored.seq) }
                 }
-                p { (standing(lang, stored)) }
+                p { (standing(lang, voucher, now_us)) }
             }
             @if let Some(refusal) = &stored.refused {
                 (notice(Tone::Bad, html! {
@@ -39,7 +45,7 @@ pub(super) fn voucher(lang: Lang, voucher: &Voucher, purposes: &Purposes) -> Htm
                     (lang.t("It has no effect on any balance.", "本分录不影响任何余额。"))
                 }))
             }
-            @if let Some(when) = &voucher.deadline { (deadline(lang, stored, when)) }
+            @if let Some(when) = &voucher.deadline { (deadline(lang, stored, when, now_us)) }
             @if entry.body.is_some() && entry.kind() != v1::entry::Kind::Hold { p .subject { (summary(lang, entry)) } }
             @if !entry.postings.is_empty() {
                 div .sides { (side(lang, voucher, entry, Side::Debit)) (side(lang, voucher, entry, Side::Credit)) }
@@ -75,7 +81,7 @@ fn cause(lang: Lang, journal: &v1::Journal, entry: &v1::Entry, refusal: &v1::Ref
 }
 
 /// When an open hold ends by itself, and by which rule.
-fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline) -> Html {
+fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline, now_us: i64) -> Html {
     let (tone, when, why) = match *deadline {
         Deadline::Never => (
             Tone::Plain,
@@ -100,7 +106,8 @@ fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline) -> Html {
             )
         }
         Deadline::Time { at_us, is_own, .. } => {
-            let (at, after) = (moment(at_us), duration(lang, ms_between(stored.recorded_at_us, at_us)));
+            let (at, after) =
+                (moment(at_us), exact_duration(lang, ms_between(stored.recorded_at_us, at_us) / 1_000));
             let why = if is_own {
                 say!(lang, "It has its own time-out of {after}.", "本笔圈存自带 {after}的超时。")
             } else {
@@ -110,7 +117,11 @@ fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline) -> Html {
                     "圈存时账簿的超时为 {after}。"
                 )
             };
-            (Tone::Good, say!(lang, "Times out at {at} UTC.", "于 {at} UTC 超时。"), why)
+            if deadline.has_passed(now_us) {
+                (Tone::Warn, say!(lang, "Its time-out at {at} UTC has passed.", "已于 {at} UTC 超时。"), why)
+            } else {
+                (Tone::Good, say!(lang, "Times out at {at} UTC.", "于 {at} UTC 超时。"), why)
+            }
         }
         Deadline::Unknown => (
             Tone::Warn,
@@ -126,8 +137,11 @@ fn deadline(lang: Lang, stored: &v1::StoredEntry, deadline: &Deadline) -> Html {
 }
 
 /// Whether it is booked, and what has become of it. A hold books nothing: its POSTs do.
-fn standing(lang: Lang, stored: &v1::StoredEntry) -> Html {
+fn standing(lang: Lang, voucher: &Voucher, now_us: i64) -> Html {
+    let stored = &voucher.stored;
+    let is_overdue = voucher.deadline.as_ref().is_some_and(|deadline| deadline.has_passed(now_us));
     let fate = stored.fate.as_ref().map(|fate| match fate.state() {
+        State::Open if is_overdue => lang.t("Overdue, not voided yet", "已超时，尚未解圈"),
         State::Open => lang.t("Open hold", "圈存中"),
         State::Posted => lang.t("Posted", "已入账"),
         State::Voided if fate.timed_out => lang.t("Timed out", "已超时解圈"),
@@ -141,9 +155,18 @@ fn standing(lang: Lang, stored: &v1::StoredEntry) -> Html {
         @else if !is_hold { (badge(Tone::Good, lang.t("Booked", "已记账"))) }
         @if let Some(fate) = fate { " " (badge(Tone::Plain, fate)) }
         @if stored.fate.as_ref().is_some_and(v1::Fate::partly_posted) { " " (badge(Tone::Warn, lang.t("Posted in part", "已部分入账"))) }
-        @if let Some(undone) = &stored.undone {
-            " " (badge(Tone::Warn, if undone.left.is_empty() { lang.t("Undone", "已全额冲正") } else { lang.t("Undone in part", "已部分冲正") }))
-        }
+        @if let Some(undoing) = voucher.undoing() { " " (badge(Tone::Warn, undone(lang, undoing))) }
+    }
+}
+
+const fn undone(lang: Lang, Undoing { is_whole, relation }: Undoing) -> &'static str {
+    match (relation, is_whole) {
+        (Some(Relation::Reverses), true) => lang.t("Reversed", "已全额冲正"),
+        (Some(Relation::Reverses), false) => lang.t("Reversed in part", "已部分冲正"),
+        (Some(Relation::Returns), true) => lang.t("Returned", "已全额退汇"),
+        (Some(Relation::Returns), false) => lang.t("Returned in part", "已部分退汇"),
+        (_, true) => lang.t("Undone", "已全额退回"),
+        (_, false) => lang.t("Undone in part", "已部分退回"),
     }
 }
 
@@ -214,7 +237,7 @@ fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Html {
                 _ => String::new(),
             },
         ),
-        (lang.t("Not undone", "未冲正金额"), left.join("; ")),
+        (lang.t("Not undone", "未退回金额"), left.join("; ")),
         (lang.t("Role", "账户类型"), role.to_owned()),
         (lang.t("Floor", "余额下限"), bounds(|limit| limit.floor)),
         (lang.t("Ceiling", "余额上限"), bounds(|limit| limit.ceiling)),
