@@ -86,6 +86,27 @@ seaweedfs_for() {
     PATH=$PATH:$folder/bin
 }
 
+# browser_for WHAT: installs Chromium and the packages that drive it. If it cannot, it skips WHAT and returns 1.
+browser_for() {
+    local folder=$target/ci/console wanted=chaos/acceptance/operations/console/package.json
+    install_programs chromium:chromium node:nodejs npm:npm
+    fc-list :lang=zh 2> /dev/null | grep . > /dev/null || install_packages fonts-noto-cjk
+    if ! command -v chromium > /dev/null || ! command -v npm > /dev/null; then
+        skip "$1: chromium or npm is not installed"
+        return 1
+    fi
+    if ! cmp -s "$wanted" "$folder/installed.json"; then
+        mkdir -p "$folder"
+        cp "$wanted" "$folder/package.json"
+        if ! npm install --prefix "$folder" --no-package-lock --ignore-scripts --no-audit --no-fund; then
+            skip "$1: the packages of $wanted cannot be installed"
+            return 1
+        fi
+        cp "$wanted" "$folder/installed.json"
+    fi
+    export NODE_PATH=$folder/node_modules
+}
+
 # The Cargo profile of the programs that clusters and the simulation run.
 profile=release
 

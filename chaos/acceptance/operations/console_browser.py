@@ -2,7 +2,7 @@
 
     python chaos/acceptance console_browser [PICTURES]
 
-Needs `chromium` and `node` 20 on PATH, and the packages of console/package.json in NODE_PATH. Screenshots go to the folder PICTURES.
+Needs `chromium` and `node` 26 on PATH, and the packages of console/package.json in NODE_PATH. Screenshots go to the folder PICTURES.
 """
 
 import base64
@@ -11,12 +11,11 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
-from kit import ALONE, DAY, NEXT_DAY, REMOTE_LINES, TERCET, Cluster, Pki, create_by_command, eventually, set_cut, skip_part, wait_for
-from kit.console import UETR, Json, append, declaration, get, payment, start_console
+from kit import ALONE, DAY, NEXT_DAY, REMOTE_LINES, Cluster, Pki, create_by_command, eventually, set_cut, skip_part, wait_for
+from kit.console import UETR, Browser, Json, append, declaration, get, payment, start_console
 from kit.takeover import take_over
 
 BANKS = ["ICBKCNBJ", "ABOCCNBJ", "BKCHCNBJ", "PCBCCNBJ", "COMMCNSH", "CMBCCNBS", "SPDBCNSH", "CIBKCNBJ"]
@@ -59,20 +58,10 @@ def drill(cluster: Cluster, reports: Path) -> None:
     cluster.whole()
 
 
-class Steps:
-    """What the browser's script asks for, by a method's name on a line. It gets the result as a line of JSON."""
-
+class Steps(Browser):
     def __init__(self, cluster: Cluster):
         self.cluster = cluster
         self.tracer: subprocess.Popen[bytes] | None = None
-
-    def serve(self, setting: Json) -> None:
-        command = ["timeout", "900", "node", str(Path(__file__).parent / "console/browser.cjs"), json.dumps(setting)]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as script:
-            assert script.stdin and script.stdout
-            for line in script.stdout:
-                print(json.dumps(getattr(self, line.strip())()), file=script.stdin, flush=True)
-        assert script.returncode == 0
 
     def cut_a_link(self) -> None:
         set_cut([self.cluster.line["b1", "c1"], self.cluster.line["c1", "b1"]], True)
@@ -114,7 +103,7 @@ class Steps:
         hold("endless")
         amend("--hold-timeout", "3h", "--own-hold-timeouts")
         hold("by-journal")
-        hold("by-itself", hold={"timeout_seconds": 3_600})
+        hold("by-itself", hold={"timeout_seconds": 3_750})
         hold("by-date", expires_on=NEXT_DAY)
         amend("--hold-timeout", "5h")
 
@@ -153,13 +142,11 @@ def trial(dir: Path) -> str:
             "operatorPid": cluster.extra[-1].pid,
             "uetr": UETR,
             "pids": {node.name: node.pid for node in cluster},
-            "tercet": str(TERCET),
             "endpoint": cluster.endpoints,
-            "chromium": shutil.which("chromium"),
-            "pictures": sys.argv[1] if len(sys.argv) > 1 else None,
+            "survivor": cluster["c1"].endpoint,
         }
         consoles = list(cluster.extra)
-        Steps(cluster).serve(setting)
+        Steps(cluster).look("screens", setting)
         consoles[0].send_signal(signal.SIGINT)
         assert [process.wait(60) for process in consoles] == [0, 0], "a console ends cleanly on SIGINT and on SIGTERM"
     return "five screens and a node's page in two languages and widths, with all nodes, with three faults, without a zone, with only c1, and with none"

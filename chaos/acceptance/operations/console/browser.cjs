@@ -1,9 +1,9 @@
-// Looks at the console as its users do. console_browser.py starts it, and names the consoles and the nodes' processes.
+// Looks at the console as its users do. console_browser.py and console_outages.py start it, and name the consoles and a tour.
 // It waits for conditions, never for time.
 "use strict";
 
 const assert = require("node:assert/strict");
-const { execFileSync } = require("node:child_process");
+const { execFileSync, spawnSync } = require("node:child_process");
 const { createInterface } = require("node:readline");
 const { source: axe } = require("axe-core");
 const { chromium } = require("playwright-core");
@@ -16,7 +16,7 @@ const faults = [];
 const tercet = (...words) => execFileSync(setting.tercet, [...words, "--endpoint", setting.endpoint], { encoding: "utf8" });
 const sees = (page, selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
 
-// Has console_browser.py take one of its `Steps`, and returns the result.
+// Has the trial take one of its `Steps`, and returns the result.
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 async function ask(step) {
   console.log(step);
@@ -27,6 +27,13 @@ async function ask(step) {
 async function open(page, address, selector, text) {
   await page.goto(address);
   await sees(page, selector, text);
+}
+
+// Has `look` check an English and a Chinese page side by side. It gets the page, the language, and a function that picks one of two texts.
+async function inBoth(page, look) {
+  const pages = [page, page.context().pages()[1]];
+  await Promise.all(["en", "zh"].map((lang, at) => look(pages[at], lang, (...texts) => texts[at])));
+  await pages[1].goto("about:blank");
 }
 
 // The page fits its window at both widths, and axe-core finds no serious fault in it.
@@ -187,7 +194,7 @@ async function spans(page) {
     const shown = await seqs();
     await review(page, `span-${lang}`);
     while (await page.getByRole("link", { name: older }).count()) {
-      await page.getByRole("link", { name: older }).click();
+      await page.getByRole("link", { name: older }).first().click();
       await sees(page, "#entries tbody a", new RegExp(`^#${shown.at(-1) - 1}$`));
       shown.push(...(await seqs()));
     }
@@ -225,15 +232,15 @@ async function weaknesses(page) {
 async function holds(page) {
   await ask("place_holds");
   const stored = tercet("read", "--journal", "switch").trim().split("\n").map(JSON.parse);
-  const after = (key, hours) => {
+  const after = (key, seconds) => {
     const placed = stored.find(({ entry }) => entry.key === key).recordedAtUs / 1000;
-    return new Date(placed + hours * 3_600_000).toISOString().slice(0, 19).replace("T", " ");
+    return new Date(placed + seconds * 1000).toISOString().slice(0, 19).replace("T", " ");
   };
   for (const [key, en, zh] of [
     ["endless", "No deadline.", "无截止时间"],
     ["by-date", "Expires with business date 2026-01-06.", "于营业日 2026-01-06 结束时到期"],
-    ["by-itself", `Times out at ${after("by-itself", 1)} UTC. It has its own`, `于 ${after("by-itself", 1)} UTC 超时。 本笔圈存自带`],
-    ["by-journal", `Times out at ${after("by-journal", 3)} UTC. The journal's`, `于 ${after("by-journal", 3)} UTC 超时。 圈存时账簿`],
+    ["by-itself", `Times out at ${after("by-itself", 3750)} UTC. It has its own time-out of 1 h 2 min 30 s.`, `于 ${after("by-itself", 3750)} UTC 超时。 本笔圈存自带 1 小时 2 分钟 30 秒`],
+    ["by-journal", `Times out at ${after("by-journal", 10800)} UTC. The journal's`, `于 ${after("by-journal", 10800)} UTC 超时。 圈存时账簿`],
   ]) {
     for (const [lang, deadline] of Object.entries({ en, zh })) {
       await open(page, `${setting.auditor}search?journal=switch&q=${key}&lang=${lang}`, "#deadline", deadline);
@@ -245,6 +252,77 @@ async function holds(page) {
   await open(page, setting.auditor, ".notice", /A cap is nearly used up.*"PAYER-BANK" has used 85 %/);
   await open(page, setting.operator, ".notice", "switch: an account has used 85 %");
   assert.doesNotMatch(await page.content(), /PAYER-BANK/);
+}
+
+// The positions of a journal have its own alarms, and no other journal's.
+async function alarms(page) {
+  await inBoth(page, async (page, lang) => {
+    await open(page, `${setting.auditor}positions?journal=switch&lang=${lang}`, ".notice", "PAYER-BANK");
+    await open(page, `${setting.auditor}positions?journal=cnaps&lang=${lang}`, "#caps", "ICBKCNBJ");
+    assert.doesNotMatch(await page.locator("main").innerText(), /PAYER-BANK/);
+  });
+}
+
+// The pages of a statement have the lines and references of `tercet statement`, and their totals follow each other.
+async function statements(page) {
+  await ask("pay_and_undo");
+  const rows = tercet("statement", "RECEIVER", "--journal", "paged").split("\n").map((line) => line.trim().split(/\s+/));
+  const references = rows.filter((row) => row.includes("SENDER")).map((row) => row[row.indexOf("SENDER") + 1]);
+  assert.deepEqual([references.length, references[0]], [511, "TX-1"]);
+  await inBoth(page, async (page, lang, t) => {
+    const totals = () => page.locator(".totals dd").allInnerTexts();
+    const inCny = (...amounts) => amounts.map((amount) => `${amount} CNY`);
+    const whole = ["0.00", "0.01", "1,303.05", "1,303.04"];
+    await open(page, `${setting.auditor}statement?journal=paged&account=RECEIVER&lang=${lang}`, ".totals", t("Closing", "期末余额"));
+    assert.deepEqual(await totals(), inCny(...whole, "0.00", "0.00", "1,252.50", "1,252.50"));
+    const shown = await page.locator("#statement .key").allTextContents();
+    await page.locator(".pager a", { hasText: t("Next page", "下一页") }).first().click();
+    await sees(page, ".pager", t("First page", "首页"));
+    assert.deepEqual(await totals(), inCny(...whole, "1,252.50", "0.01", "50.55", "1,303.04"));
+    assert.deepEqual([...shown, ...(await page.locator("#statement .key").allTextContents())], references);
+  });
+  await review(page, "statement-page");
+}
+
+// The links to other pages are seen without scrolling, and lead both ways.
+async function paging(page) {
+  await inBoth(page, async (page, lang, t) => {
+    const [byTime, newer, older] = [t("By time", "按时间查询"), t("Newer", "较新"), t("Older", "更早")];
+    const link = (word) => page.locator("main a", { hasText: word }).first();
+    await open(page, `${setting.auditor}journal?journal=paged&to=60&lang=${lang}`, "#entries", "#60");
+    assert((await link(byTime).boundingBox()).y < 450, "the link to a span of time is above the list");
+    await link(newer).click();
+    await sees(page, "#entries tbody tr:first-child", "#110");
+    await open(page, `${setting.auditor}span?journal=paged&to=110&lang=${lang}`, ".pager", older);
+    await link(newer).click();
+    await sees(page, "#entries tbody tr:first-child", "#160");
+  });
+}
+
+// A voucher says how its payment was undone.
+async function fates(page) {
+  await inBoth(page, async (page, lang, t) => {
+    await open(page, `${setting.auditor}search?journal=paged&q=k-1&lang=${lang}`, "#voucher .badge", t(/^Returned$/, /^已全额退汇$/));
+  });
+  tercet("hold", "post", "held", "--journal", "paged");
+  const post = JSON.parse(tercet("read", "--journal", "paged", "--newest-first", "--limit", "1")).entry.key;
+  tercet("reverse", "--journal", "paged", "--key", post);
+  await inBoth(page, async (page, lang, t) => {
+    await open(page, `${setting.auditor}search?journal=paged&q=held&lang=${lang}`, "#voucher .title", t(/Hold #.*Posted\s*Reversed$/, /圈存 #.*已入账\s*已全额冲正$/));
+  });
+}
+
+// While a recovery is open, whatever is found or not found comes with a notice, on the pages and from the commands.
+async function incomplete(page) {
+  await inBoth(page, async (page, lang, t) => {
+    for (const path of ["search?q=lost-payment", "entry?journal=cnaps&seq=99999", "accounts?journal=edge"]) {
+      await open(page, `${setting.auditor}${path}&lang=${lang}`, "#incomplete", t("This answer may be incomplete.", "此结果可能不完整。"));
+    }
+  });
+  for (const [code, ...words] of [[0, "find", "lost-payment"], [3, "entry", "lost-payment"], [0, "balance"], [0, "statement", "ICBKCNBJ"], [0, "hold", "list"]]) {
+    const { status, stderr } = spawnSync(setting.tercet, [...words, "--journal", "cnaps", "--json", "--endpoint", setting.survivor], { encoding: "utf8" });
+    assert(status === code && stderr.includes('"notice":"not-salvaged"'), `${words}: exit code ${status}: ${stderr}`);
+  }
 }
 
 async function withoutTheRole(page) {
@@ -289,23 +367,112 @@ async function losses(page) {
   await open(page, setting.auditor, "h1", /^Acknowledged payments may be missing\. Accepting payments\./);
   assert.doesNotMatch(await page.locator("h1").innerText(), /without losing data/);
   await review(page, "not-salvaged");
+  await incomplete(page);
+  await open(page, setting.auditor, "h1", "Accepting payments.");
   kill("c1");
   await sees(page, "#recovery", "The console cannot see the cluster");
   assert.doesNotMatch(await page.locator("main").innerText(), /Down|no leader/i);
   await review(page, "no-contact");
 }
 
+// Notes the overview at each change, from now until the function that it returns is called.
+async function record(page) {
+  await page.evaluate(() => {
+    const texts = (selector) => [...document.querySelectorAll(selector)].map((found) => found.textContent);
+    window.seen = [];
+    new MutationObserver(() => {
+      const [headline] = texts("h1 strong");
+      seen.push({ at: Date.now(), headline, areas: texts("#map .head .badge"), faults: texts(".tile .fault"), cutOff: texts(".tile.bad") });
+    }).observe(document.querySelector("main"), { subtree: true, childList: true, characterData: true });
+  });
+  return () => page.evaluate(() => seen);
+}
+
+// What the overview has shown in each language, from its first headline that `wanted` picks until the drill's fault ends.
+async function duringDrill(page, step, wanted, look) {
+  const isBegun = Promise.withResolvers();
+  const ready = [];
+  const shown = [];
+  let over;
+  await inBoth(page, async (page, lang, t) => {
+    await open(page, `${setting.auditor}?lang=${lang}`, "h1", t("Accepting payments.", "正常受理支付。"));
+    const seen = await record(page);
+    if (ready.push(lang) === 2) isBegun.resolve(ask(step));
+    const headline = wanted(await isBegun.promise, t);
+    await sees(page, "h1 strong", headline);
+    if (lang === "en") await look?.(page);
+    const endedAt = await (over ??= ask("end_drill"));
+    const all = await seen();
+    const during = all.slice(all.findIndex((one) => one.headline === headline)).filter(({ at }) => at < endedAt);
+    assert(during.length >= 3 && during.every((one) => one.headline === headline), JSON.stringify(all, null, 1));
+    shown.push(...during);
+  });
+  return shown;
+}
+
+async function zoneLoss(page) {
+  const wanted = (zone, t) => t(`Datacenter ${zone} is out of contact.`, `数据中心 ${zone} 已失联。`);
+  for (const { areas, faults, cutOff } of await duringDrill(page, "lose_the_leaders_zone", wanted, picture)) {
+    assert.doesNotMatch(String([areas, faults]), /Down|不可用|No link|链路中断/);
+    assert.doesNotMatch(String(cutOff), /ms ago|毫秒前/);
+  }
+}
+
+// The overview down to its map, for the README.
+async function picture(page) {
+  if (!setting.pictures) return;
+  await sees(page, "h1", /out of contact\. Accepting payments\. Losing/);
+  await page.locator(".wires .lost[d]").first().waitFor({ state: "attached" });
+  const { y, height } = await page.locator("#map").boundingBox();
+  await page.screenshot({ path: `${setting.pictures}/console.png`, clip: { x: 0, y: 0, width: 1440, height: y + height + 12 } });
+}
+
+async function linkCut(page) {
+  const wanted = (_, t) => t("The link between datacenters a and b is dead.", "数据中心 a 与 b 之间的链路已中断。");
+  for (const { areas, cutOff } of await duringDrill(page, "cut_the_city_link", wanted)) {
+    assert.deepEqual(areas, []);
+    assert.doesNotMatch(String(cutOff), /ms ago|毫秒前/);
+  }
+}
+
+async function deadline(page) {
+  await ask("place_a_brief_hold");
+  await inBoth(page, async (page, lang, t) => {
+    await open(page, `${setting.auditor}search?journal=switch&q=brief&lang=${lang}`, "#voucher .badge", t("Open hold", "圈存中"));
+    await sees(page, "#voucher .badge", t("Timed out", "已超时解圈"));
+  });
+}
+
+// Without a quorum, journals are read from a node that has not restarted. If there is none, the page says so until there is a leader.
+async function restarts(page) {
+  const shows = (path, selector, ...texts) => inBoth(page, (page, lang, t) => open(page, `${setting.auditor}${path}&lang=${lang}`, selector, t(...texts)));
+  await ask("leave_two_and_restart_one");
+  await shows("journal?journal=switch", "main", /Local read from c1.*brief/s, /本地读取，来自节点 c1.*brief/s);
+  await ask("leave_the_restarted_one");
+  await shows("accounts?journal=switch", "#unreadable", "No journal can be read until there is a leader.", "选出主节点之前，无法读取任何账簿。");
+  await review(page, "unreadable");
+  await ask("bring_a_majority_back");
+  await page.locator("#accounts").waitFor();
+}
+
+const TOURS = {
+  screens: [screens, forecasts, search, following, spans, nodes, weaknesses, holds, alarms, withoutTheRole, losses],
+  outages: [zoneLoss, linkCut, statements, paging, fates, deadline, restarts],
+};
+
 async function main() {
   const args = ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
   const browser = await chromium.launch({ executablePath: setting.chromium, args });
-  const page = await browser.newPage({ locale: "en-GB", viewport: { width: 1440, height: 900 } });
-  page.setDefaultTimeout(PATIENCE_MS);
-  page.on("pageerror", (error) => faults.push(`${page.url()}: ${error}`));
-  page.on("console", (message) => /Content Security Policy/.test(message.text()) && faults.push(message.text()));
+  const context = await browser.newContext({ locale: "en-GB", viewport: { width: 1440, height: 900 } });
+  context.setDefaultTimeout(PATIENCE_MS);
+  context.on("weberror", (error) => faults.push(`${error.page()?.url()}: ${error.error()}`));
+  context.on("console", (message) => /Content Security Policy/.test(message.text()) && faults.push(message.text()));
+  const [page] = [await context.newPage(), await context.newPage()];
   try {
-    for (const part of [screens, forecasts, search, following, spans, nodes, weaknesses, holds, withoutTheRole, losses]) await part(page);
+    for (const part of TOURS[setting.tour]) await part(page);
   } catch (error) {
-    console.error(await page.locator("body").innerText(), faults);
+    for (const one of context.pages()) console.error(await one.locator("body").innerText());
+    console.error(faults);
     throw error;
   } finally {
     await browser.close();
