@@ -12,7 +12,6 @@
 //! The generic reader and writer work from the descriptors, and define all this. Ordinary entries and receipts come by the million, so
 //! `direct`, `receipt` and `stored` give the same results for them in one pass.
 
-mod base64;
 mod check;
 mod direct;
 mod receipt;

@@ -3,9 +3,10 @@
 //! Invariants: whatever is read here, the generic reader takes too, and makes the same entry of it; nothing is refused here. None means
 //! "ask the generic reader", which alone words errors. It also gets what is rare: bodies, `null`, signs, escapes in names and in base64.
 
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+use base64::{Engine as _, alphabet};
 use bytes::Bytes;
 
-use super::base64;
 use crate::v1::entry::Kind;
 use crate::v1::link::Relation;
 use crate::v1::posting::Side;
@@ -13,6 +14,9 @@ use crate::v1::{Entry, Link, Posting, References};
 
 /// No value of an enum has a longer name.
 const ENUM_NAME_BYTES: usize = 24;
+/// Bits behind the last byte are ignored, as the generic reader does.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// Reads the entry with which `bytes` begin, and returns it with its length. These bytes are UTF-8 and have no line break.
 ///
@@ -152,7 +156,7 @@ impl<'a> Reader<'a> {
     }
 
     fn bytes(&mut self) -> Option<Bytes> {
-        base64::decode(self.unescaped()?).map(Bytes::from)
+        BASE64.decode(self.unescaped()?).ok().map(Bytes::from)
     }
 
     fn string(&mut self) -> Option<String> {

@@ -5,7 +5,8 @@
 
 use std::io::Write;
 
-use super::base64;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+
 use crate::v1::{Attestation, DurabilityClass, Receipt};
 
 /// Enough for a receipt whose key is a UUID.
@@ -88,7 +89,10 @@ impl Writer {
         if !bytes.is_empty() {
             let out = self.field(name);
             out.push(b'"');
-            base64::encode(bytes, out);
+            let start = out.len();
+            out.resize(start + 4 * bytes.len().div_ceil(3), 0);
+            // It fails only for lack of room.
+            let _ = BASE64_STANDARD.encode_slice(bytes, &mut out[start..]);
             out.push(b'"');
         }
     }

@@ -12,11 +12,17 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
+use base64::engine::general_purpose::{GeneralPurpose, PAD_INDIFFERENT};
+use base64::{Engine as _, alphabet};
+use tercet_base::hex;
+
 use super::error::KeyError;
 use super::key::{Key, random};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_LIMIT_BYTES: u64 = 4096;
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::STANDARD, PAD_INDIFFERENT.with_decode_allow_trailing_bits(true));
 const FORMS: &str =
     "a key is 32 random bytes: raw, as 64 hexadecimal digits, or in base64. `tercet keys new FILE` makes one";
 
@@ -131,34 +137,7 @@ pub(super) fn parse(content: &[u8]) -> Option<[u8; 32]> {
         return matches!(rest, [] | b"\n" | b"\r\n").then_some(*raw);
     }
     let digits: Vec<u8> = text.into_iter().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    match digits.strip_suffix(b"=").unwrap_or(&digits) {
-        hex if digits.len() == 64 => unpack(hex, 4, |digit| char::from(digit).to_digit(16)),
-        base64 if base64.len() == 43 => unpack(base64, 6, base64_value),
-        _ => None,
-    }
-}
-
-fn base64_value(digit: u8) -> Option<u32> {
-    let value = match digit {
-        b'A'..=b'Z' => digit - b'A',
-        b'a'..=b'z' => digit - b'a' + 26,
-        b'0'..=b'9' => digit - b'0' + 52,
-        b'+' | b'-' => 62,
-        b'/' | b'_' => 63,
-        _ => return None,
-    };
-    Some(value.into())
-}
-
-/// Joins digits of `width` bits each.
-fn unpack(digits: &[u8], width: u32, value: impl Fn(u8) -> Option<u32>) -> Option<[u8; 32]> {
-    let (mut bytes, mut bits, mut count) = (Vec::new(), 0u32, 0);
-    for digit in digits {
-        (bits, count) = ((bits << width) | value(*digit)?, count + width);
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count).to_le_bytes()[0]);
-        }
-    }
-    bytes.try_into().ok()
+    let digits = String::from_utf8(digits).ok()?.replace('-', "+").replace('_', "/");
+    let secret = if digits.len() == 64 { hex::decode(&digits) } else { BASE64.decode(digits).ok() };
+    secret?.try_into().ok()
 }

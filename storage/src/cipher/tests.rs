@@ -196,6 +196,7 @@ fn a_key_file_is_read_as_people_make_it() {
         format!("{hex}\n"),
         format!("\u{feff}{}\r\n", hex.to_uppercase()),
         format!("{base64}\n"),
+        base64.replace("8=", "9="),
         base64.replace('+', "-").replace('/', "_").replace('=', ""),
     ];
     for content in texts.map(String::into_bytes).into_iter().chain([secret.to_vec(), wide]) {
