@@ -4,14 +4,11 @@ use std::ops::Sub;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use tercet_proto::tls::{Loaded, connect_to_metrics};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tercet_proto::tls::Loaded;
+use tercet_testbed::metrics;
 
 /// How long a page may take.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Far more than a node with the most groups and journals sends.
-const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 /// Sums over all nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,25 +51,9 @@ pub(super) async fn cpu_us(address: &str, certs: Option<&Loaded>) -> Result<[f64
     Ok([read("cpu_ms")? as f64 * 1e3, read("apply_cpu_us")? as f64])
 }
 
-/// The answer to a request for a node's metrics, with its HTTP headers.
+/// A node's metrics.
 pub(crate) async fn metrics_page(address: &str, certs: Option<&Loaded>) -> Result<String> {
-    tokio::time::timeout(PATIENCE, get(address, certs)).await.with_context(|| address.to_owned())?
-}
-
-async fn get(address: &str, certs: Option<&Loaded>) -> Result<String> {
-    let stream = TcpStream::connect(address).await.with_context(|| address.to_owned())?;
-    match certs {
-        None => get_on(stream, address).await,
-        Some(certs) => get_on(connect_to_metrics(certs, stream).await?, address).await,
-    }
-}
-
-async fn get_on(mut stream: impl AsyncRead + AsyncWrite + Unpin, address: &str) -> Result<String> {
-    let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut page = String::new();
-    stream.take(PAGE_BYTES_MAX).read_to_string(&mut page).await?;
-    Ok(page)
+    metrics::page(address, certs, PATIENCE).await
 }
 
 /// The value of a gauge, from its line with the label `what`.

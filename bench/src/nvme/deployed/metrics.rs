@@ -90,10 +90,7 @@ mod tests {
             ("tercet_process{what=\"resident_bytes\",", 5.0),
         ];
         let lines = samples.map(|(name, value)| format!("{name}node=\"a1\"}} {}\n", value * times));
-        format!(
-            "HTTP/1.1 200 OK\r\n\r\ntercet_node_info{{cluster=\"c\",node=\"a1\"}} 1\n{}{more}",
-            lines.concat()
-        )
+        format!("tercet_node_info{{cluster=\"c\",node=\"a1\"}} 1\n{}{more}", lines.concat())
     }
 
     #[test]
@@ -121,6 +118,6 @@ mod tests {
             assert!(Counters::parse(&page(1.0, ""), cluster, node).is_err(), "{cluster} {node}");
         }
         assert!(Counters::parse(&page(f64::NAN, ""), "c", "a1").is_err());
-        assert!(Counters::parse("HTTP/1.1 404 Not Found\r\n\r\n", "c", "a1").is_err());
+        assert!(Counters::parse("Not Found", "c", "a1").is_err());
     }
 }

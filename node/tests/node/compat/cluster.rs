@@ -11,10 +11,9 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
-use tercet_proto::tls::{Certs, connect_to_metrics};
+use tercet_proto::tls::Certs;
 use tercet_proto::topology::{Node, Topology};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tercet_testbed::metrics;
 
 use super::lists::releases;
 
@@ -220,20 +219,10 @@ impl Cluster {
     /// The metrics pages of all running nodes. `certs`: the folder of a client's certificates.
     pub(super) fn metrics(&self, certs: Option<&str>) -> Result<String, String> {
         let certs = certs.map(|folder| Certs::open(&self.path(folder)).expect("certificates").current());
-        let pages = async {
-            let mut pages = String::new();
-            for address in self.addressed().filter_map(|node| node.metrics.as_deref()) {
-                let stream = TcpStream::connect(address).await?;
-                pages += &match &certs {
-                    Some(certs) => get_metrics(connect_to_metrics(certs, stream).await?).await?,
-                    None => get_metrics(stream).await?,
-                };
-            }
-            Ok(pages)
-        };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let pages = runtime.block_on(async { tokio::time::timeout(DEADLINE, pages).await? });
-        pages.map_err(|error: std::io::Error| error.to_string())
+        let page = |address| runtime.block_on(metrics::page(address, certs.as_deref(), DEADLINE));
+        let pages = self.addressed().filter_map(|node| node.metrics.as_deref()).map(page);
+        pages.collect::<Result<_, _>>().map_err(|error| format!("{error:#}"))
     }
 
     /// What the nodes have last written to standard error.
@@ -245,12 +234,4 @@ impl Cluster {
         };
         self.topology.nodes.iter().map(log).collect()
     }
-}
-
-async fn get_metrics(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<String> {
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").await?;
-    stream.flush().await?;
-    let mut page = String::new();
-    stream.read_to_string(&mut page).await?;
-    Ok(page)
 }

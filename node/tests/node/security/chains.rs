@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
@@ -11,9 +12,9 @@ use rcgen::{
     NameConstraints, SanType,
 };
 use tercet_proto::tls::issue::{Authorities, write_node};
-use tercet_proto::tls::{CERT, CLIENT_CA, Certs, KEY, NODE_CA, connect_to_metrics, now_s};
+use tercet_proto::tls::{CERT, CLIENT_CA, Certs, KEY, NODE_CA, now_s};
 use tercet_proto::topology::{Node, Topology};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tercet_testbed::metrics;
 
 use super::pki::{DAY_S, Made, after, authority, holder, key, write};
 use super::{DAY, Secured, three_nodes};
@@ -255,12 +256,10 @@ async fn check_status_and_metrics_follow_the_chain() {
     let status = secured.client("svc/a").status(&secured.address("b1")).await.expect("a status");
     assert!(status.warnings.concat().contains(&format!("does not name {host}")), "{status:?}");
 
-    let metrics = secured.cluster.topology.nodes[0].metrics.clone().expect("an address");
-    let stream = tokio::net::TcpStream::connect(metrics).await.expect("a connection");
-    let mut stream = connect_to_metrics(&secured.certs("svc/a").current(), stream).await.expect("TLS");
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: a1\r\nconnection: close\r\n\r\n").await.expect("sent");
-    let mut page = String::new();
-    drop(stream.read_to_string(&mut page).await);
+    let address = secured.cluster.topology.nodes[0].metrics.clone().expect("an address");
+    let page = metrics::page(&address, Some(&secured.certs("svc/a").current()), Duration::from_secs(60))
+        .await
+        .expect("a page");
     let left_s =
         page.lines().find(|line| line.contains("\"certificate_expires_in_seconds\"")).expect("a metric");
     let left_s: i64 = left_s.rsplit(' ').next().and_then(|left_s| left_s.parse().ok()).expect("a number");
