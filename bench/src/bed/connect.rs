@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use clap::{ArgGroup, Args};
 use serde::Deserialize;
+use tercet_base::input;
 use tercet_proto::client::ClientOptions;
 use tercet_proto::tls::Certs;
 
@@ -76,9 +77,8 @@ fn read_context(name: &str, variable: impl Fn(&str) -> Option<OsString>) -> Resu
     let folder = path("XDG_CONFIG_HOME").or_else(|| Some(path("HOME")?.join(".config")));
     let file = path("TERCET_CONFIG").or_else(|| Some(folder?.join("tercet/config.toml")));
     let file = file.context("neither HOME nor TERCET_CONFIG says where the contexts are")?;
-    let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-    let mut config: Config =
-        toml::from_str(text.trim_start_matches('\u{feff}')).with_context(|| file.display().to_string())?;
+    let bytes = input::read_unmarked(&file, input::SMALL).with_context(|| file.display().to_string())?;
+    let mut config: Config = toml::from_slice(&bytes).with_context(|| file.display().to_string())?;
     let context = config.contexts.remove(name);
     let context = context.with_context(|| format!("{} has no context {name:?}", file.display()))?;
     let certs = context.certs.map(|certs| match (certs.strip_prefix("~"), path("HOME")) {

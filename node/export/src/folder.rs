@@ -64,15 +64,14 @@ fn foreign(path: &Path, why: impl Into<String>) -> ExportError {
 /// The manifest in a folder, which must be of this cluster.
 fn read_manifest(dir: &Path, cluster_id: &str) -> Result<Option<Manifest>, ExportError> {
     let path = dir.join(MANIFEST);
-    let bytes = match input::read(&path, input::LARGE) {
+    let bytes = match input::read_unmarked(&path, input::LARGE) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             return Ok(None);
         }
         bytes => bytes.map_err(at(&path))?,
     };
-    let manifest: Manifest =
-        serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes))
-            .map_err(|error| foreign(&path, format!("it is no manifest of this version ({error})")))?;
+    let manifest: Manifest = serde_json::from_slice(&bytes)
+        .map_err(|error| foreign(&path, format!("it is no manifest of this version ({error})")))?;
     let end = manifest.part_ends().pop().unwrap_or(manifest.origin);
     if manifest.version != VERSION
         || end != manifest.cursor

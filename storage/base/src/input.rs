@@ -14,6 +14,7 @@ pub const MEDIUM: u64 = 16 << 20;
 pub const LARGE: u64 = 256 << 20;
 /// The most that is read from a pipe or a device, whose excess shows only when all that is in memory.
 const STREAM: u64 = 128 << 20;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// The bytes of a file, a pipe or a device.
 ///
@@ -40,7 +41,19 @@ pub fn read(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Like [`read`], for UTF-8.
+/// Like [`read`], without the byte order mark with which some editors begin a text in UTF-8.
+///
+/// # Errors
+/// Those of [`read`].
+pub fn read_unmarked(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = read(path, limit)?;
+    if bytes.starts_with(BYTE_ORDER_MARK) {
+        bytes.drain(..BYTE_ORDER_MARK.len());
+    }
+    Ok(bytes)
+}
+
+/// Like [`read`], for UTF-8. A byte order mark stays, because such texts are stored or signed as they are.
 ///
 /// # Errors
 /// Those of [`read`], or it is no UTF-8.
@@ -66,6 +79,16 @@ mod tests {
         assert_eq!(read_text(file.path(), 4).unwrap(), "four");
         for path in [file.path(), Path::new("/dev/zero")] {
             assert!(is_too_large(&read(path, 3).unwrap_err()));
+        }
+    }
+
+    #[test]
+    fn only_a_leading_mark_is_dropped_and_only_on_request() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, unmarked) in [("\u{feff}a\u{feff}", "a\u{feff}"), ("a", "a")] {
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(read_unmarked(file.path(), SMALL).unwrap(), unmarked.as_bytes());
+            assert_eq!(read_text(file.path(), SMALL).unwrap(), text);
         }
     }
 }

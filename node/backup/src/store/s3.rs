@@ -60,9 +60,8 @@ fn describe(error: &object_store::Error) -> String {
 fn trust(bundle: Option<&str>) -> Result<ClientOptions> {
     let Some(path) = bundle else { return Ok(ClientOptions::new()) };
     let wrong = |why: String| BackupError::Input(format!("AWS_CA_BUNDLE: {path}: {why}"));
-    let pem = input::read(path.as_ref(), input::MEDIUM).map_err(|error| wrong(error.to_string()))?;
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
-    let roots = Certificate::from_pem_bundle(pem).map_err(|error| wrong(describe(&error)))?;
+    let pem = input::read_unmarked(path.as_ref(), input::MEDIUM).map_err(|error| wrong(error.to_string()))?;
+    let roots = Certificate::from_pem_bundle(&pem).map_err(|error| wrong(describe(&error)))?;
     if roots.is_empty() {
         return Err(wrong("it holds no certificate in PEM form".into()));
     }

@@ -234,7 +234,6 @@ impl Plan {
 
     /// Reads what a file holds.
     pub fn from_json(bytes: &[u8]) -> Result<Self, PlanError> {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         // Other JSON would take many times its size as a tree.
         serde_json::from_slice::<Marks>(bytes).map_err(|_| PlanError::Foreign)?;
         let mut fields: serde_json::Map<String, Value> =
@@ -265,7 +264,7 @@ mod tests {
         let groups = vec![GroupCut { group: 0, last_index: 17, tally: "ab".into() }];
         let plan = Plan { format: FORMAT, groups, ..Plan::default() };
         let value = plan.to_value().expect("JSON");
-        for text in [format!("{value}"), format!("\u{feff}{value:#}").replace('\n', "\r\n")] {
+        for text in [format!("{value}"), format!("{value:#}").replace('\n', "\r\n")] {
             assert_eq!(Plan::from_json(text.as_bytes()), Ok(plan.clone()));
         }
         let refusal =

@@ -23,7 +23,8 @@ pub(super) fn to_value(plan: &Plan) -> Result<Value, Failure> {
 /// # Errors
 /// It cannot be read, is no plan, or was edited.
 pub(super) fn load(path: &Path) -> Result<Plan, Failure> {
-    let bytes = input::read(path, input::LARGE).map_err(|error| Failure::unreadable(path, &error))?;
+    let bytes =
+        input::read_unmarked(path, input::LARGE).map_err(|error| Failure::unreadable(path, &error))?;
     Plan::from_json(&bytes).map_err(|why| {
         let advice = match why {
             PlanError::Foreign => "; a plan is the file that `tercet restore plan --out FILE` writes",
@@ -69,5 +70,20 @@ pub(super) fn ensure_place(path: &Path) -> Result<bool, Failure> {
             refused("there is no such directory")
         }
         Err(_) => Ok(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_recovery::restore::plan::FORMAT;
+
+    use super::*;
+
+    #[test]
+    fn a_plan_may_be_saved_with_a_byte_order_mark() {
+        let (plan, file) =
+            (Plan { format: FORMAT, ..Plan::default() }, tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(&file, format!("\u{feff}{}", plan.to_value().unwrap())).unwrap();
+        assert_eq!(load(file.path()).ok(), Some(plan));
     }
 }
