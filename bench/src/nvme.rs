@@ -21,12 +21,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
+use jiff::Timestamp;
 use tercet_base::durable;
 use tercet_proto::topology::DiskSetting;
 use tercet_testbed::owned::OutputDir;
 use tercet_testbed::program::find_tercet;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::bed::DiskArg;
 use crate::failover::report::Report as Failover;
@@ -96,7 +95,7 @@ pub(crate) fn run(args: &NvmeArgs) -> Result<()> {
     if args.deployed.is_given() {
         return deployed::run(args);
     }
-    let begun = OffsetDateTime::now_utc();
+    let begun = Timestamp::now();
     // An early error is better than six steps that fail.
     find_tercet(args.tercet.as_deref())?;
     ensure_outside_data(&args.dir).context("--dir").context(WrongUsage)?;
@@ -131,7 +130,7 @@ fn conclusion(run: &Run, ended: Result<()>) -> Result<()> {
 }
 
 /// Makes and reserves the directory for the report, before anything is measured.
-fn make_place(out: Option<&Path>, begun: OffsetDateTime) -> Result<OutputDir> {
+fn make_place(out: Option<&Path>, begun: Timestamp) -> Result<OutputDir> {
     let out = out.map_or_else(|| new_directory(begun), |out| Ok(out.to_owned()))?;
     let place = claim_dir(&out, &[PAGE, JSON])?;
     if out.join(JSON).exists() {
@@ -141,10 +140,9 @@ fn make_place(out: Option<&Path>, begun: OffsetDateTime) -> Result<OutputDir> {
 }
 
 /// Makes a directory below the current one, named by the time.
-fn new_directory(begun: OffsetDateTime) -> Result<PathBuf> {
+fn new_directory(begun: Timestamp) -> Result<PathBuf> {
     ensure_outside_data(Path::new(".")).context("--out").context(WrongUsage)?;
-    let (hour, minute, second) = begun.time().as_hms();
-    let name = format!("nvme-{}-{hour:02}{minute:02}{second:02}", begun.date());
+    let name = begun.strftime("nvme-%F-%H%M%S").to_string();
     // Another run that began in the same second has its own.
     (1..=SAME_SECOND_MAX)
         .map(|number| if number == 1 { name.clone() } else { format!("{name}-{number}") })
@@ -161,7 +159,7 @@ fn new_directory(begun: OffsetDateTime) -> Result<PathBuf> {
 
 fn begin_run(
     args: &NvmeArgs,
-    begun: OffsetDateTime,
+    begun: Timestamp,
     asked: Asked,
     plan: &Plan,
     subject: Subject<'_>,
@@ -183,7 +181,7 @@ fn begin_run(
     Ok(Run {
         format: FORMAT.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        begun: begun.replace_nanosecond(0)?.format(&Rfc3339)?,
+        begun: format!("{begun:.0}"),
         command: shown(&std::env::args_os().skip(1).collect::<Vec<_>>()),
         asked,
         state: State::Running,
@@ -321,7 +319,7 @@ mod tests {
     #[test]
     fn a_report_is_never_overwritten() {
         let dir = tempfile::tempdir().unwrap();
-        let now = OffsetDateTime::UNIX_EPOCH;
+        let now = Timestamp::UNIX_EPOCH;
         let out = dir.path().join("new");
         let place = make_place(Some(&out), now).unwrap();
         write_both(&"a run", "a page", &place).unwrap();

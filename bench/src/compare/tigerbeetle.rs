@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tercet_program::loopback::free_address;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::servers::{Servers, find, is_at_least};
 use super::turn::{Logged, Loop, Turn};
@@ -174,7 +173,7 @@ fn answer(line: &str, entries: usize) -> Result<Logged> {
         bail!("not the line of a batch");
     };
     ensure!(count.parse::<usize>()? == entries, "not a batch of {entries}");
-    let end = OffsetDateTime::parse(&format!("{date}T{time}"), &Rfc3339)? - OffsetDateTime::UNIX_EPOCH;
+    let end = format!("{date}T{time}").parse::<Timestamp>()?.as_duration();
     // Milliseconds are rounded down in the log, so the middle of one is the best guess.
     let took = Duration::from_millis(millis.parse()?) + Duration::from_micros(500);
     Ok(Logged { end: end.try_into()?, took })

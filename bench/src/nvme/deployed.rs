@@ -20,13 +20,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{ArgGroup, Args, FromArgMatches};
+use jiff::Timestamp;
 use tercet_proto::client::Client;
 use tercet_proto::text;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::DurabilityClass;
 use tercet_testbed::owned::OutputDir;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::run::{Asked, State};
 use super::{NvmeArgs, PAGE, make_place, shown, write_both};
@@ -136,7 +135,7 @@ struct Bench {
 impl Bench {
     /// Checks the arguments against the cluster, and changes nothing in it.
     async fn prepare(args: &NvmeArgs) -> Result<Self> {
-        let (begun, own) = (OffsetDateTime::now_utc(), &args.deployed);
+        let (begun, own) = (Timestamp::now(), &args.deployed);
         let time = Duration::from_secs(u64::from(args.minutes) * 60);
         let deadline = Instant::now() + time;
         let max_rate = own.max_rate.unwrap_or(args.rate * 4.0);
@@ -150,7 +149,7 @@ impl Bench {
         let (members, info) = Members::discover(&endpoints, &options).await?;
         let (observer, mut cluster) =
             Observer::begin(&members, &info, &options, topology.as_ref(), JOURNAL).await?;
-        let doubts = hosts::assign(&mut cluster.nodes, &cluster.id, files, begun.unix_timestamp());
+        let doubts = hosts::assign(&mut cluster.nodes, &cluster.id, files, begun.as_second());
         let asked = Asked { per_second: args.rate, p99_ms: args.p99_limit_ms };
         let count = own.channels.map_or_else(|| channels_for(asked), usize::from);
         let channels = (0..count).map(|_| Client::connect(endpoints.clone(), options.clone()));
@@ -162,7 +161,7 @@ impl Bench {
         let run = Run {
             format: FORMAT.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            begun: begun.replace_nanosecond(0)?.format(&Rfc3339)?,
+            begun: format!("{begun:.0}"),
             command: shown(&std::env::args_os().skip(1).collect::<Vec<_>>()),
             asked,
             state: State::Running,

@@ -6,14 +6,12 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use jiff::civil::DateTime;
+use tercet_base::utc;
 use tercet_storage::GroupId;
 use tercet_storage::archive::UnitId;
-use time::format_description::BorrowedFormatItem;
-use time::macros::format_description;
-use time::{OffsetDateTime, PrimitiveDateTime};
 
-const TIME: &[BorrowedFormatItem<'_>] =
-    format_description!("[year][month][day]T[hour][minute][second].[subsecond digits:6]Z");
+const TIME: &str = "%Y%m%dT%H%M%S.%6fZ";
 
 /// Text that is not the name that was expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -100,14 +98,14 @@ pub struct PointName {
 impl PointName {
     /// The last part of the name.
     pub(crate) fn time(&self) -> String {
-        let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.time_us) * 1_000);
-        time.ok().and_then(|time| time.format(TIME).ok()).unwrap_or_else(|| self.time_us.to_string())
+        utc::from_us(self.time_us)
+            .map_or_else(|| self.time_us.to_string(), |at| at.strftime(TIME).to_string())
     }
 
     /// The point of an epoch whose name ends with `time`.
     pub(crate) fn of(epoch: EpochName, time: &str) -> Option<Self> {
-        let nanos = PrimitiveDateTime::parse(time, TIME).ok()?.assume_utc().unix_timestamp_nanos();
-        Some(Self { epoch, time_us: (nanos / 1_000).try_into().ok()? }).filter(|name| name.time() == time)
+        Some(Self { epoch, time_us: utc::to_us(DateTime::strptime(TIME, time).ok()?) })
+            .filter(|name| name.time() == time)
     }
 }
 

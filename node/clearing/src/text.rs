@@ -2,8 +2,6 @@
 
 pub(crate) use tercet_base::hex::encode as hex;
 use tercet_proto::money::format_count;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// Escapes hidden characters (control characters, direction marks, zero-width ones).
 #[must_use]
@@ -28,8 +26,5 @@ pub fn counted(count: u64, one: &str, many: &str) -> String {
 
 /// Formats microseconds since 1970 as RFC 3339, UTC. Outside the years 0 to 9999 it returns the number.
 pub fn utc(at_us: i64) -> String {
-    OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_us) * 1_000)
-        .ok()
-        .and_then(|at| at.format(&Rfc3339).ok())
-        .unwrap_or_else(|| format!("{at_us} us"))
+    tercet_base::utc::rfc3339(at_us).unwrap_or_else(|| format!("{at_us} us"))
 }

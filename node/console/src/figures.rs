@@ -4,10 +4,9 @@
 
 pub(crate) use tercet_base::clock::now_us;
 pub(crate) use tercet_base::hex::encode as hex;
+use tercet_base::utc;
 use tercet_proto::money::{format_amount, format_count};
 use tercet_proto::v1;
-use time::OffsetDateTime;
-use time::macros::format_description;
 
 use crate::words::{Lang, say};
 
@@ -84,9 +83,7 @@ pub(crate) fn ms_between(from_us: i64, to_us: i64) -> u64 {
 
 /// `2026-01-05 08:30:00`
 pub(crate) fn moment(us: i64) -> String {
-    let format = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]");
-    let at = OffsetDateTime::from_unix_timestamp(us.div_euclid(SECOND)).ok();
-    at.and_then(|at| at.format(&format).ok()).unwrap_or_default()
+    utc::from_us(us).map(|at| at.strftime("%F %T").to_string()).unwrap_or_default()
 }
 
 /// `08:30:00`

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use jiff::Timestamp;
 use tercet_base::durable::{self, Access};
 use tercet_base::hex::encode as hex;
 use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
-use time::OffsetDateTime;
 
 use crate::error::Error;
 use crate::page;
@@ -66,7 +66,7 @@ fn write_page(out: &Path, page: &str) -> Result<String, Error> {
 ///
 /// # Errors
 /// The cluster does not take it.
-pub async fn record(client: &Client, json: &[u8], begun: OffsetDateTime) -> Result<u64, Error> {
+pub async fn record(client: &Client, json: &[u8], begun: Timestamp) -> Result<u64, Error> {
     let (summary, ..) = read(json).map_err(Error::NoReport)?;
     let recorded = client.record_drill(summary.to_request(begun)?).await.map_err(Error::NotRecorded)?;
     Ok(recorded.receipt.map_or(0, |receipt| receipt.seq))

@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::future::join_all;
+use jiff::Timestamp;
 use tercet_ledger::access::Table;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 use tercet_proto::views::NodeView;
 use tercet_recovery::control::ask_all;
-use time::OffsetDateTime;
 
 use crate::error::Error;
 use crate::host::Host;
@@ -409,9 +409,7 @@ impl<'r> Run<'r> {
             if !is_expected && probe.waits_since(self.begun) > self.drill.max_gap.0 {
                 return format!("clients have waited for longer than {}", self.drill.max_gap);
             }
-            if let Some(blocked) =
-                self.drill.blocked.iter().find(|hours| hours.covers(OffsetDateTime::now_utc()))
-            {
+            if let Some(blocked) = self.drill.blocked.iter().find(|hours| hours.covers(Timestamp::now())) {
                 return format!("a blocked time has begun: {blocked}");
             }
         }

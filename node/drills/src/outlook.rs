@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use tercet_health::{Group, Safety};
 use tercet_ledger::access::{Act, Table};
 use tercet_proto::client::Client;
@@ -13,7 +14,6 @@ use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tercet_proto::views::{NodeView, groups, leader_of};
-use time::OffsetDateTime;
 
 use crate::checks::{self, Check};
 use crate::error::Error;
@@ -54,7 +54,7 @@ pub async fn all(
     safety: &Safety,
     views: &[NodeView],
     who: Option<&Who>,
-    now: OffsetDateTime,
+    now: Timestamp,
 ) -> Result<Vec<Check>, Error> {
     let topology = client.topology().await?;
     let mut found = vec![hours(drill, now), nodes(drill, views), journal(client, drill, who).await];
@@ -160,7 +160,7 @@ pub fn stops(drill: &Drill, safety: &Safety, views: &[NodeView], group: Option<u
     said
 }
 
-fn hours(drill: &Drill, now: OffsetDateTime) -> Check {
+fn hours(drill: &Drill, now: Timestamp) -> Check {
     let hit = drill.blocked.iter().find(|blocked| blocked.covers(now));
     let hit = hit.filter(|_| drill.mode == Mode::Live);
     Check {

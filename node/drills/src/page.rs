@@ -4,13 +4,11 @@
 
 use std::fmt::Write as _;
 
+use jiff::Timestamp;
 use maud::{Html, html};
 use serde_json::Value;
 use tercet_program::html::page;
 use tercet_proto::money::format_count;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-use time::macros::format_description;
 
 use crate::external::{IS_EXTERNAL, TakenOver, Witnessed};
 use crate::report::{Mark, Report, StepReport};
@@ -80,12 +78,10 @@ pub(crate) fn verdict(text: &str, has_passed: bool, has_reservation: bool, not_t
 
 /// When the drill began, and how long it took.
 pub(crate) fn when(begun: &str, ended: &str) -> String {
-    let format =
-        format_description!("[day padding:none] [month repr:long] [year], [hour]:[minute]:[second] UTC");
     let readable = || {
-        let [begun, ended] = [begun, ended].map(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
-        let shown = begun?.checked_to_offset(time::UtcOffset::UTC)?.format(&format).ok()?;
-        Some(format!("{shown}, for {}", duration((ended? - begun?).as_seconds_f64() * 1e3)))
+        let [begun, ended] = [begun, ended].map(|text| text.parse::<Timestamp>().ok());
+        let shown = begun?.strftime("%-d %B %Y, %T UTC");
+        Some(format!("{shown}, for {}", duration(ended?.duration_since(begun?).as_secs_f64() * 1e3)))
     };
     readable().unwrap_or_else(|| format!("{begun} to {ended}"))
 }

@@ -24,13 +24,15 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
+use jiff::Timestamp;
+use jiff::civil::{Time, Weekday};
+use jiff::tz::Offset;
 use serde::{Deserialize, Serialize};
 use tercet_base::hex::encode as hex;
 use tercet_base::input;
 use tercet_ledger::approval::DRILL;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
-use time::{OffsetDateTime, Time, UtcOffset, Weekday};
 
 use crate::error::Error;
 use crate::external::External;
@@ -328,7 +330,7 @@ pub struct Blocked {
     text: String,
     days: (Weekday, Weekday),
     hours: (Time, Time),
-    offset: UtcOffset,
+    offset: Offset,
 }
 
 impl TryFrom<String> for Blocked {
@@ -356,36 +358,37 @@ fn range<T: Copy>(text: &str, one: fn(&str) -> Option<T>) -> Option<(T, T)> {
 fn day(text: &str) -> Option<Weekday> {
     let days = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
     let at = days.iter().position(|name| name.eq_ignore_ascii_case(text))?;
-    Some(Weekday::Monday.nth_next(u8::try_from(at).ok()?))
+    Weekday::Monday.cycle_forward().nth(at)
 }
 
 fn clock(text: &str) -> Option<Time> {
     let (hour, minute) = text.split_once(':')?;
     match (hour.parse().ok()?, minute.parse().ok()?) {
         (24, 0) => Some(Time::MAX),
-        (hour, minute) => Time::from_hms(hour, minute, 0).ok(),
+        (hour, minute) => Time::new(hour, minute, 0, 0).ok(),
     }
 }
 
-fn zone_offset(text: &str) -> Option<UtcOffset> {
+fn zone_offset(text: &str) -> Option<Offset> {
     if text == "UTC" {
-        return Some(UtcOffset::UTC);
+        return Some(Offset::UTC);
     }
     let sign = if text.starts_with('-') { -1 } else { 1 };
     let (hours, minutes) = text.strip_prefix(['+', '-'])?.split_once(':')?;
-    UtcOffset::from_hms(sign * hours.parse::<i8>().ok()?, sign * minutes.parse::<i8>().ok()?, 0).ok()
+    let (hours, minutes) =
+        (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok().filter(|minutes| *minutes < 60)?);
+    Offset::from_seconds(sign * (i32::from(hours) * 3_600 + i32::from(minutes) * 60)).ok()
 }
 
 impl Blocked {
     /// Whether this moment is blocked. Hours that end before they begin go on over midnight.
-    pub fn covers(&self, at: OffsetDateTime) -> bool {
-        let at = at.to_offset(self.offset);
+    pub fn covers(&self, at: Timestamp) -> bool {
+        let at = self.offset.to_datetime(at);
         let (from, to) = self.hours;
         let (time, day) = (at.time(), at.weekday());
         let is_day = |day: Weekday| {
-            let (first, last) =
-                (self.days.0.number_days_from_monday(), self.days.1.number_days_from_monday());
-            let day = day.number_days_from_monday();
+            let (first, last) = (self.days.0.to_monday_zero_offset(), self.days.1.to_monday_zero_offset());
+            let day = day.to_monday_zero_offset();
             if first <= last { (first..=last).contains(&day) } else { day >= first || day <= last }
         };
         if from <= to {
@@ -404,8 +407,6 @@ impl fmt::Display for Blocked {
 
 #[cfg(test)]
 mod tests {
-    use time::format_description::well_known::Rfc3339;
-
     use super::*;
 
     fn with(steps: &str, more: &str) -> Result<Drill, String> {
@@ -415,7 +416,7 @@ mod tests {
 
     #[test]
     fn blocked_hours_are_those_of_the_place() {
-        let at = |text: &str| OffsetDateTime::parse(text, &Rfc3339).unwrap();
+        let at = |text: &str| text.parse::<Timestamp>().unwrap();
         for (hours, moment, is_blocked) in [
             // 2026-12-18 is a Friday.
             ("Mon-Fri 08:00-18:00 +08:00", "2026-12-18T00:00:00Z", true),

@@ -7,6 +7,7 @@ mod targets;
 
 use std::time::Instant;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tercet_base::hex::encode as hex;
@@ -15,9 +16,6 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_recovery::control::ask_all;
-use time::format_description::well_known::Rfc3339;
-use time::macros::format_description;
-use time::{Date, OffsetDateTime};
 
 use crate::checks::Check;
 use crate::error::Error;
@@ -167,14 +165,9 @@ pub fn ms_between(from: Instant, to: Instant) -> f64 {
     ((ms(from, to) - ms(to, from)) * 1e3).round() / 1e3
 }
 
-pub fn rfc3339(at: OffsetDateTime) -> String {
-    at.format(&Rfc3339).unwrap_or_default()
-}
-
 /// A drill's name and time, and a random part, because two drills may begin in the same second.
-pub fn id_of(name: &str, begun: OffsetDateTime) -> String {
-    let time = begun.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
-    format!("{name}-{}-{:04x}", time.unwrap_or_default(), rand::random::<u16>())
+pub fn id_of(name: &str, begun: Timestamp) -> String {
+    format!("{name}-{}-{:04x}", begun.strftime("%Y%m%dT%H%M%SZ"), rand::random::<u16>())
 }
 
 impl Report {
@@ -186,7 +179,7 @@ impl Report {
         client: &Client,
         drill: &Drill,
         checks: &[Check],
-        begun: OffsetDateTime,
+        begun: Timestamp,
     ) -> Result<Self, Error> {
         let topology = client.topology().await?;
         let views = ask_all(client, topology.nodes).await;
@@ -204,7 +197,7 @@ impl Report {
             not_tested: NotTested::default(),
             page_sha256: None,
             version: env!("CARGO_PKG_VERSION").into(),
-            begun: rfc3339(begun),
+            begun: begun.to_string(),
             ended: String::new(),
             targets: drill.targets,
             checks: checks.iter().map(Check::to_value).collect(),
@@ -224,7 +217,7 @@ impl Report {
 
     /// Judges the drill.
     pub fn conclude(&mut self, drill: &Drill, is_fit: bool) {
-        self.ended = rfc3339(OffsetDateTime::now_utc());
+        self.ended = Timestamp::now().to_string();
         self.rto_ms = self.steps.iter().filter_map(|step| step.rto_ms).reduce(f64::max);
         targets::mark(drill, self);
         self.verdict = self.judge(drill, is_fit);
@@ -385,9 +378,9 @@ impl Summary {
     ///
     /// # Errors
     /// It cannot be written as JSON.
-    pub fn to_request(&self, begun: OffsetDateTime) -> Result<v1::RecordDrillRequest, Error> {
+    pub fn to_request(&self, begun: Timestamp) -> Result<v1::RecordDrillRequest, Error> {
         let summary = serde_json::to_vec(self)?;
-        let business_date = Date::to_string(&begun.date());
+        let business_date = begun.strftime("%F").to_string();
         Ok(v1::RecordDrillRequest { drill: self.drill.clone(), business_date, summary: summary.into() })
     }
 }

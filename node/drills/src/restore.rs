@@ -2,6 +2,7 @@
 //!
 //! Invariants: it passes only if every check and every given target is met; every text is escaped in the page.
 
+use jiff::Timestamp;
 use maud::{Html, html};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -79,15 +80,15 @@ pub struct Journal {
 
 impl RestoreReport {
     /// A report without any step yet.
-    pub fn begin(begun: time::OffsetDateTime) -> Self {
+    pub fn begin(begun: Timestamp) -> Self {
         let (format, drill) = (FORMAT, "restore".to_owned());
         let (id, version) = (super::report::id_of(&drill, begun), env!("CARGO_PKG_VERSION").into());
-        Self { format, id, drill, version, begun: super::report::rfc3339(begun), ..Self::default() }
+        Self { format, id, drill, version, begun: begun.to_string(), ..Self::default() }
     }
 
     /// Judges the drill.
     pub fn conclude(&mut self, checks: &[Check]) {
-        self.ended = super::report::rfc3339(time::OffsetDateTime::now_utc());
+        self.ended = Timestamp::now().to_string();
         self.checks = checks.iter().map(Check::to_value).collect();
         let missed = |what: &str, found: Option<f64>, target: Option<f64>| {
             let (found, target) = found.zip(target).filter(|(found, target)| found > target)?;
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
 
     fn concluded(found: Result<String, String>, rto_ms: Option<f64>, rpo_ms: Option<f64>) -> RestoreReport {
-        let mut report = RestoreReport::begin(time::OffsetDateTime::UNIX_EPOCH);
+        let mut report = RestoreReport::begin(Timestamp::UNIX_EPOCH);
         (report.rto_ms, report.rpo_ms, report.targets) =
             (Some(2_000.0), Some(9_000.0), Targets { rto_ms, rpo_ms });
         report.conclude(&[Check { what: "chains".into(), found, why: "", mend: "" }]);

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use jiff::civil::Date;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::json::to_json;
 use tercet_proto::v1::{self, posting::Side};
-use time::{Date, Month};
 
 /// The digits of `amount` and `effect` after the point: the most that a currency has.
 const SCALE: u32 = 4;
@@ -101,10 +101,8 @@ fn text(value: &str) -> Cell<'_> {
 /// Days since 1970.
 fn days(date: &str) -> Cell<'static> {
     let days = || {
-        let number = i32::try_from(BusinessDate::parse(date)?.number()).ok()?;
-        let month = Month::try_from(u8::try_from(number / 100 % 100).ok()?).ok()?;
-        let date = Date::from_calendar_date(number / 10_000, month, u8::try_from(number % 100).ok()?).ok()?;
-        Some(date.to_julian_day() - time::OffsetDateTime::UNIX_EPOCH.to_julian_day())
+        let date: Date = BusinessDate::parse(date).and_then(|_| date.parse().ok())?;
+        i32::try_from(date.duration_since(Date::constant(1970, 1, 1)).as_hours() / 24).ok()
     };
     days().map_or(Cell::Null, Cell::Int)
 }

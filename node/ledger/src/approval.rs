@@ -17,19 +17,18 @@
 
 use std::collections::BTreeSet;
 
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tercet_proto::json::{self, JsonError};
 use tercet_proto::tls::Who;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::access::{Act, Counts, Table};
 
 /// An approval is valid for this long after it was asked for.
-pub const LASTS: time::Duration = time::Duration::hours(4);
+pub const LASTS: SignedDuration = SignedDuration::from_hours(4);
 /// The requester's clock may be this far ahead.
-const CLOCK_ERROR: time::Duration = time::Duration::hours(1);
+const CLOCK_ERROR: SignedDuration = SignedDuration::from_hours(1);
 /// The length of a nonce in hex.
 const NONCE_CHARS: usize = 32;
 /// The largest file. With the signatures it fits into an entry of the audit.
@@ -169,8 +168,8 @@ impl Asked {
     /// # Errors
     /// It is no time.
     pub fn expires_us(&self) -> Result<i64, String> {
-        let time = OffsetDateTime::parse(&self.expires, &Rfc3339);
-        time.map(|time| time.unix_timestamp() * 1_000_000).map_err(|error| format!("expires: {error}"))
+        let time = self.expires.parse::<Timestamp>();
+        time.map(|time| time.as_second() * 1_000_000).map_err(|error| format!("expires: {error}"))
     }
 
     /// Whether the people who have signed are enough for all the calls.
@@ -191,8 +190,8 @@ impl Asked {
         if left_us <= 0 {
             return Err(format!("the approval has expired at {}: ask again", self.expires));
         }
-        if i128::from(left_us) > (LASTS + CLOCK_ERROR).whole_microseconds() {
-            return Err(format!("an approval lasts {} hours at most", LASTS.whole_hours()));
+        if i128::from(left_us) > (LASTS + CLOCK_ERROR).as_micros() {
+            return Err(format!("an approval lasts {} hours at most", LASTS.as_hours()));
         }
         self.calls.iter().try_for_each(|call| self.judge_call(call, table, signers))
     }
@@ -242,14 +241,14 @@ mod tests {
     const NOW_US: i64 = 1_800_000_000_000_000;
 
     fn asked(calls: Vec<Call>) -> Asked {
-        let expires = OffsetDateTime::from_unix_timestamp(NOW_US / 1_000_000).unwrap() + LASTS;
+        let expires = Timestamp::from_microsecond(NOW_US).unwrap() + LASTS;
         Asked {
             calls,
             cluster: "c".into(),
             epoch: 1,
             requester: "human/li.wei".into(),
             reason: "why".into(),
-            expires: expires.format(&Rfc3339).unwrap(),
+            expires: expires.to_string(),
             nonce: "0".repeat(NONCE_CHARS),
         }
     }

@@ -27,6 +27,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     ),
     ("rustls::", &["proto/src/tls*"]),
     ("rcgen::", &["proto/src/tls/issue*", "node/tests/node/security*"]),
+    // rcgen takes this type. All other dates are jiff's.
+    ("OffsetDateTime", &["proto/src/tls/issue*", "node/tests/node/security/pki.rs"]),
     ("aws_lc_rs::digest", &["storage/src/archive/types.rs", "proto/src/canonical/hash.rs"]),
     ("tape_sha256::", &["proto/src/canonical/lanes.rs"]),
     ("sled::", &["storage/src/index*"]),

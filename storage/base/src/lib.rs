@@ -5,3 +5,4 @@ pub mod durable;
 pub mod duration;
 pub mod hex;
 pub mod input;
+pub mod utc;

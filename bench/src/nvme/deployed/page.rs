@@ -2,8 +2,8 @@
 //!
 //! Invariant: all text goes through `parts`, because names and findings come from files and from other machines.
 
+use jiff::Timestamp;
 use tercet_program::html;
-use time::OffsetDateTime;
 
 use crate::nvme::deployed::bottleneck::Way;
 use crate::nvme::deployed::report::{Measurement, NodeFigures, Run};
@@ -178,13 +178,13 @@ fn links(run: &Run) -> String {
 fn hosts(run: &Run) -> String {
     let rows = run.cluster.nodes.iter().map(|node| {
         let host = node.host.as_ref();
-        let date = host.and_then(|host| OffsetDateTime::from_unix_timestamp(host.measured_at_s).ok());
+        let date = host.and_then(|host| Timestamp::from_second(host.measured_at_s).ok());
         vec![
             node.name.clone(),
             time(host.map(|host| host.write.latency.p50_us / 1e3)),
             time(host.map(|host| host.write.latency.p99_us / 1e3)),
             number(host.map(|host| host.bytes_per_second() / 1e6)),
-            date.map_or(ABSENT.to_owned(), |date| date.date().to_string()),
+            date.map_or(ABSENT.to_owned(), |date| date.strftime("%F").to_string()),
             host.map_or("no file is used".to_owned(), |host| host.machine.to_string()),
         ]
     });

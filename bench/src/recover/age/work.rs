@@ -6,14 +6,14 @@ use std::ops::Range;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use jiff::Span;
+use jiff::civil::Date;
 use serde::Serialize;
 use tercet_proto::client::Client;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{self, Cutoff, DaySeal, Entry, Link, Receipt, SessionClose};
-use time::macros::format_description;
-use time::{Date, Duration};
 use tokio::task::JoinSet;
 
 use crate::clearing::{CAP, declaration, entry, request, transfer};
@@ -145,8 +145,11 @@ async fn pay(client: &Client, work: Work, numbers: Range<usize>) -> Result<()> {
 
 /// The business date so many days after the first one.
 fn date(day: usize) -> Result<String> {
-    let first = Date::parse(BUSINESS_DATE, format_description!("[year]-[month]-[day]"))?;
-    Ok(first.checked_add(Duration::days(day.try_into()?)).context("the date is too late")?.to_string())
+    let first: Date = BUSINESS_DATE.parse()?;
+    Ok(first
+        .checked_add(Span::new().try_days(i64::try_from(day)?)?)
+        .context("the date is too late")?
+        .to_string())
 }
 
 /// Books a day's payments, cuts it off, freezes it and seals it.

@@ -229,14 +229,8 @@ pub(super) fn widened(
 
 /// The date so many days later, if the calendar has it.
 pub(super) fn shifted(date: BusinessDate, days: i64) -> Option<BusinessDate> {
-    let number = date.number();
-    let month = time::Month::try_from(u8::try_from(number / 100 % 100).ok()?).ok()?;
-    let day = time::Date::from_calendar_date(
-        (number / 10_000).try_into().ok()?,
-        month,
-        (number % 100).try_into().ok()?,
-    );
-    BusinessDate::parse(&day.ok()?.checked_add(time::Duration::days(days))?.to_string())
+    let day: jiff::civil::Date = date.to_string().parse().ok()?;
+    BusinessDate::parse(&day.checked_add(jiff::Span::new().try_days(days).ok()?).ok()?.to_string())
 }
 
 /// An amount with its currency, for people.

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
 use tercet_interbank::Transfer;
 use tercet_iso20022::message::{Message, MessageType, minor_units};
 use tercet_iso20022::read::{Form, load, read_xml};
@@ -16,8 +17,6 @@ use tercet_settlement::planning::books::{Books, participant_of, refused};
 use tercet_settlement::planning::instructions::{Instruction, prefix};
 use tercet_settlement::planning::order::AfterRestore;
 use tercet_settlement::planning::plan::{Leg, Nets, Which};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::amounts::digits_of;
 use crate::failure::Failure;
@@ -148,8 +147,7 @@ impl Sent {
             read.transfers.insert(Instructed { uetr: one.uetr.to_owned(), debtor, creditor, amount });
             read.is_faulty |= message.fault.is_some();
             read.date = BusinessDate::parse(one.date_text).map(|date| date.to_string());
-            let created = OffsetDateTime::parse(message.created(), &Rfc3339).ok();
-            read.created_us = created.and_then(|at| i64::try_from(at.unix_timestamp_nanos() / 1_000).ok());
+            read.created_us = message.created().parse().ok().map(Timestamp::as_microsecond);
         }
         for ((currency, which), mut read) in copies {
             let messages = self.messages.entry(currency.to_owned()).or_default();

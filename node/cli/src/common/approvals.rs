@@ -6,6 +6,7 @@ use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::Failure;
 use crate::common::output::{even_unread, hex, notice};
 use clap::Args;
+use jiff::Timestamp;
 use prost::Message;
 use std::path::{Path, PathBuf};
 use tercet_base::durable::{Access, NewFile};
@@ -15,8 +16,6 @@ use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json;
 use tercet_proto::tls::{Subject, Who, certificates_of};
 use tercet_proto::v1;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 pub(crate) const SIGNATURE: &str = "tercet.v1.Signature";
 
@@ -113,15 +112,13 @@ impl ApprovalArgs {
         let is_takeover = calls.iter().any(|call| call.call == "Takeover");
         let (cluster, epoch) =
             if is_takeover { endpoint.epoch_of_one(client).await? } else { present_epoch(client).await? };
-        let expires = (OffsetDateTime::now_utc() + LASTS).replace_nanosecond(0);
-        let expires = expires.ok().and_then(|expires| expires.format(&Rfc3339).ok());
         let asked = Asked {
             calls,
             cluster,
             epoch,
             requester: who_in(dir)?.to_string(),
             reason: self.reason.clone().unwrap_or_default(),
-            expires: expires.ok_or_else(|| Failure::failed("this machine's clock shows no date"))?,
+            expires: format!("{:.0}", Timestamp::now() + LASTS),
             nonce: hex(&rand::random::<[u8; 16]>()),
         };
         let text =

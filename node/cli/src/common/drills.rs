@@ -1,5 +1,6 @@
 //! The checks and reports of drills for a terminal and for the console, and the exit codes of their errors.
 
+use jiff::Timestamp;
 use tercet_drills::Error;
 use tercet_drills::checks::Check;
 use tercet_drills::external::{IS_EXTERNAL, Witnessed};
@@ -9,7 +10,6 @@ use tercet_drills::report::{Report, StepReport};
 use tercet_drills::restore::RestoreReport;
 use tercet_drills::span::duration;
 use tercet_proto::client::Client;
-use time::OffsetDateTime;
 
 use crate::common::exit::Failure;
 use crate::common::output::{Column, counted, printable, table};
@@ -37,14 +37,14 @@ impl From<Error> for Failure {
 ///
 /// # Errors
 /// The cluster does not take it.
-pub(crate) async fn record(client: &Client, json: &[u8], begun: OffsetDateTime) -> Result<String, Failure> {
+pub(crate) async fn record(client: &Client, json: &[u8], begun: Timestamp) -> Result<String, Failure> {
     Ok(format!("its digest is entry {} of {JOURNAL}", files::record(client, json, begun).await?))
 }
 
 /// What the console shows of a report. None: the bytes are no report.
 pub(crate) fn summarise(json: &[u8]) -> Option<tercet_console::Drill> {
     let (summary, begun, target_ms) = read(json).ok()?;
-    let begun = OffsetDateTime::parse(&begun, &time::format_description::well_known::Rfc3339).ok()?;
+    let begun: Timestamp = begun.parse().ok()?;
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
     let whole = |ms: f64| ms.round() as u64;
     let verdict = match RestoreReport::from_json(json) {
@@ -52,7 +52,7 @@ pub(crate) fn summarise(json: &[u8]) -> Option<tercet_console::Drill> {
         None => Report::from_json(json).map_or(summary.verdict, |report| report.qualified_verdict()),
     };
     Some(tercet_console::Drill {
-        begun_us: begun.unix_timestamp().saturating_mul(1_000_000),
+        begun_us: begun.as_second().saturating_mul(1_000_000),
         recovery_ms: summary.rto_ms.map(whole),
         target_ms: target_ms.map(whole),
         missing: summary.missing,
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn the_console_lists_and_shows_the_report() {
-        let mut report = RestoreReport::begin(OffsetDateTime::UNIX_EPOCH);
+        let mut report = RestoreReport::begin(Timestamp::UNIX_EPOCH);
         (report.rto_ms, report.targets.rto_ms) = (Some(2_000.0), Some(3_000.0));
         report.conclude(&[Check { what: "chains".into(), found: Err("<b>".into()), why: "", mend: "" }]);
         let json = serde_json::to_vec(&report).expect("JSON");

@@ -2,8 +2,7 @@
 //!
 //! Invariant: a time is never guessed. It has a date and a zone, whatever this machine's are.
 
-use time::format_description::well_known::Rfc3339;
-use time::{OffsetDateTime, UtcOffset};
+use tercet_base::utc;
 
 /// The value of `--since` or `--until`, in microseconds since 1970.
 pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
@@ -18,23 +17,20 @@ pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
     let rest = rest.trim_start();
     let end = rest.find(|c: char| !c.is_ascii_digit() && !":.,".contains(c)).unwrap_or(rest.len());
     let (clock, zone) = rest.split_at(end);
-    let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
     let hour = if clock.find(':') == Some(1) { "0" } else { "" };
-    let local = format!("{date}T{hour}{}{seconds}Z", clock.replace(',', "."));
-    let local = OffsetDateTime::parse(&local, &Rfc3339).map_err(|_| wrong())?;
+    let local_us = utc::parse(&format!("{date}T{hour}{clock}")).ok_or_else(wrong)?;
     if zone.is_empty() {
         return Err(format!("a time without a zone is ambiguous: add Z for UTC or an offset, {EXAMPLE}"));
     }
     let unknown = || format!("the zone must be Z, UTC or an offset, {EXAMPLE}");
-    let at = local.replace_offset(parse_offset(zone.trim()).ok_or_else(unknown)?);
-    i64::try_from(at.unix_timestamp_nanos().div_euclid(1_000)).map_err(|_| wrong())
+    Ok(local_us - offset_minutes(zone.trim()).ok_or_else(unknown)? * 60_000_000)
 }
 
 /// `Z`, `UTC`, `+08:00`, `+0800`, `+08` or `UTC+8`. Names like CST mean several zones.
-fn parse_offset(zone: &str) -> Option<UtcOffset> {
+fn offset_minutes(zone: &str) -> Option<i64> {
     let offset = zone.strip_prefix("UTC").or_else(|| zone.strip_prefix("GMT")).unwrap_or(zone);
     if offset.is_empty() || zone == "Z" {
-        return Some(UtcOffset::UTC);
+        return Some(0);
     }
     let (sign, digits) =
         offset.strip_prefix('+').map(|rest| (1, rest)).or_else(|| Some((-1, offset.strip_prefix('-')?)))?;
@@ -44,8 +40,10 @@ fn parse_offset(zone: &str) -> Option<UtcOffset> {
         None => (digits, "00"),
     };
     let number =
-        |text: &str| text.parse::<i8>().ok().filter(|_| text.bytes().all(|digit| digit.is_ascii_digit()));
-    let (hours, minutes) =
-        (number(hours).filter(|hours| *hours <= 14)?, number(minutes).filter(|_| minutes.len() == 2)?);
-    UtcOffset::from_hms(sign * hours, sign * minutes, 0).ok()
+        |text: &str| text.parse::<i64>().ok().filter(|_| text.bytes().all(|digit| digit.is_ascii_digit()));
+    let (hours, minutes) = (
+        number(hours).filter(|hours| *hours <= 14)?,
+        number(minutes).filter(|count| minutes.len() == 2 && *count < 60)?,
+    );
+    Some(sign * (hours * 60 + minutes))
 }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use clap::builder::Resettable;
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
 use tercet_drills::checks::Check;
 use tercet_drills::files::{make_place, write_report};
 use tercet_drills::people::People;
@@ -17,7 +18,6 @@ use tercet_drills::report::Report;
 use tercet_drills::{live, outlook, views};
 use tercet_ledger::access::Table;
 use tercet_proto::client::Client;
-use time::OffsetDateTime;
 
 use self::terminal::{Terminal, interrupted};
 use crate::common::approvals::{ApprovalArgs, call, who_in};
@@ -132,8 +132,7 @@ async fn check(args: CheckArgs) -> Result<(), Failure> {
     let (client, who) = (args.endpoint.connect()?, args.endpoint.certs().map(who_in).transpose()?);
     let (safety, views) = outlook::look(&client).await?;
     let checks =
-        outlook::all(&client, &Terminal, &drill, &safety, &views, who.as_ref(), OffsetDateTime::now_utc())
-            .await?;
+        outlook::all(&client, &Terminal, &drill, &safety, &views, who.as_ref(), Timestamp::now()).await?;
     print(&describe_checks(&checks))?;
     print(&format!("an approval of this file is for {:?}", drill.operation()))?;
     ensure_fit(&drill, &checks)?;
@@ -154,7 +153,7 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
         drill.mode = Mode::Observe;
     }
     let (client, who) = (args.endpoint.connect()?, args.endpoint.certs().map(who_in).transpose()?);
-    let begun = OffsetDateTime::now_utc();
+    let begun = Timestamp::now();
     let (safety, views) = outlook::look(&client).await?;
     let checks = outlook::all(&client, &Terminal, &drill, &safety, &views, who.as_ref(), begun).await?;
     print(&describe_checks(&checks))?;
@@ -212,7 +211,7 @@ async fn record_external(
     client: &Client,
     report: &Report,
     json: &[u8],
-    begun: OffsetDateTime,
+    begun: Timestamp,
 ) -> Result<String, Failure> {
     let recorded = tokio::select! {
         recorded = record(client, json, begun) => recorded,

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tercet_base::utc;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::timeout;
 
-use crate::figures::{SECOND, now_us, rate};
+use crate::figures::{now_us, rate};
 use crate::reader::{Problem, Reader, has_sessions, head, is_systems, together, unless};
 
 const CARDS: u32 = 24;
@@ -121,11 +120,7 @@ pub(super) fn bounds(since: &str, until: &str) -> Result<Bounds, BadSpan> {
         if text.is_empty() {
             return Ok(None);
         }
-        let seconds = if text.matches(':').count() == 1 { ":00" } else { "" };
-        match OffsetDateTime::parse(&format!("{text}{seconds}Z"), &Rfc3339) {
-            Ok(at) => Ok(Some(at.unix_timestamp() * SECOND + i64::from(at.microsecond()))),
-            Err(_) => Err(BadSpan::NoTime(text.to_owned())),
-        }
+        utc::parse(text).map(Some).ok_or_else(|| BadSpan::NoTime(text.to_owned()))
     };
     match (parse(since)?, parse(until)?) {
         (Some(since), Some(until)) if until < since => Err(BadSpan::Reversed),
@@ -222,6 +217,7 @@ async fn statement_page(reader: &Reader, request: &v1::GetStatementRequest) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::figures::SECOND;
 
     #[test]
     fn a_span_needs_two_times_in_order() {

@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use jiff::ToSpan as _;
+use jiff::civil::Date;
 use tercet_calendar::Instant;
 use tercet_proto::canonical::BusinessDate;
 
@@ -43,16 +45,21 @@ impl Epoch {
         if !(1_000.0..3e6).contains(&days) {
             return Err(Cause::NotDate);
         }
-        // The Julian days of 1899-12-30, which makes up for the 29th of February that 1900 did not have, and of 1904-01-01.
-        let zero = if self == Self::Year1900 { 2_415_019 } else { 2_416_481 };
+        // 1899-12-30 makes up for the 29th of February that 1900 did not have.
+        let zero =
+            if self == Self::Year1900 { Date::constant(1899, 12, 30) } else { Date::constant(1904, 1, 1) };
         // A calculated midnight may fall short by less than a millisecond.
         #[allow(
             clippy::cast_possible_truncation,
             reason = "the range is checked, and the time is to be dropped"
         )]
-        let day = time::Date::from_julian_day(zero + (days + 5e-9) as i32).map_err(|_| Cause::NotDate)?;
-        calendar(day.year().unsigned_abs(), u8::from(day.month()).into(), day.day().into())
-            .ok_or(Cause::NotDate)
+        let day = zero.checked_add(((days + 5e-9) as i32).days()).map_err(|_| Cause::NotDate)?;
+        calendar(
+            day.year().unsigned_abs().into(),
+            day.month().unsigned_abs().into(),
+            day.day().unsigned_abs().into(),
+        )
+        .ok_or(Cause::NotDate)
     }
 }
 

@@ -9,10 +9,10 @@ use std::fmt::Write as _;
 use std::io;
 
 use tercet_base::hex::encode as hex;
+use tercet_base::utc;
 use tercet_interbank::MAX_AMOUNT;
 use tercet_interbank::passes_for_bic;
 use tercet_proto::canonical::{BusinessDate, sha256};
-use time::OffsetDateTime;
 
 use super::{WriteError, decimal};
 
@@ -99,11 +99,9 @@ pub fn amount_fits(minor: u128, digits: u32) -> bool {
 /// # Errors
 /// Outside the years 1 to 9999.
 pub fn date_time(us: i64) -> Result<String, WriteError> {
-    let at = OffsetDateTime::from_unix_timestamp(us.div_euclid(1_000_000)).ok().filter(|at| at.year() >= 1);
+    let at = utc::from_us(us).filter(|at| at.year() >= 1);
     let at = at.ok_or_else(|| WriteError::DateInvalid(format!("{us} microseconds after 1970")))?;
-    let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.to_hms());
-    let (month, milli) = (u8::from(month), us.rem_euclid(1_000_000) / 1_000);
-    Ok(format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z"))
+    Ok(format!("{at:.3}Z"))
 }
 
 impl Xml {

@@ -3,14 +3,13 @@
 //! Invariants: every record between a checkpoint and the cut was read; a group without damage has reached the point's tally; a target that the point does not
 //! reach is refused, and never moved.
 
+use jiff::Timestamp;
 use tercet_backup::{CheckpointName, ClusterId, Point, Repository, name_records};
 use tercet_clearing::Notice;
 use tercet_clearing::text::{counted, printable, utc};
 use tercet_ledger::epoch::Record;
 use tercet_ledger::ledger::{AccessText, Ledger};
 use tercet_proto::v1::AbandonedHistory;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::dating::reach_us;
 use super::dropped::{self, Era};
@@ -319,8 +318,7 @@ fn ensure_anything_kept(plan: &Plan) -> Result<(), Unfit> {
         .iter()
         .filter(|one| one.is_clients())
         .filter_map(|one| Some((one, one.first_lost_entry.as_ref()?)));
-    let parsed = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
-    match firsts.min_by_key(|(_, entry)| parsed(&entry.recorded_at)) {
+    match firsts.min_by_key(|(_, entry)| entry.recorded_at.parse::<Timestamp>().ok()) {
         Some((journal, entry)) if plan.kept_and_lost().0 == 0 => Err(Unfit::BeforeFirstEntry {
             until: plan.until.clone().unwrap_or_default(),
             recorded_at: entry.recorded_at.clone(),

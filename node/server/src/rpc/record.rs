@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
+use tercet_base::utc;
 use tercet_proto::v1;
-use time::OffsetDateTime;
 use tonic::{Code, Status};
 
 use crate::audit::JOURNAL;
@@ -28,12 +28,11 @@ pub(super) async fn append(
     key: String,
     told: &Value,
 ) -> Result<bool, Status> {
-    let today =
-        OffsetDateTime::from_unix_timestamp(now_us() / 1_000_000).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    let today = utc::from_us(now_us()).map_or("1970-01-01".into(), |now| now.date().to_string());
     let entry = v1::Entry {
         key,
         kind: v1::entry::Kind::Note.into(),
-        business_date: today.date().to_string(),
+        business_date: today,
         payload: Bytes::from(told.to_string()),
         ..Default::default()
     };

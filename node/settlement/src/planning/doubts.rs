@@ -4,12 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use jiff::civil::Date;
+use tercet_base::utc;
 use tercet_proto::refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
-use time::macros::format_description;
-use time::{Date, OffsetDateTime};
 
 use super::books::{Books, by_participant, stage_in};
 use super::exposure::{Exposure, Item, Standing};
@@ -22,18 +22,15 @@ use crate::failure::Failure;
 /// The longest holidays, with their weekends.
 const MAX_DAYS_AHEAD: i64 = 14;
 
-fn date_of(text: &str) -> Option<Date> {
-    Date::parse(text, format_description!("[year]-[month]-[day]")).ok()
-}
-
 fn days_between(earlier: &str, later: &str) -> i64 {
-    date_of(earlier).zip(date_of(later)).map_or(0, |(earlier, later)| (later - earlier).whole_days())
+    let [earlier, later] = [earlier, later].map(|text| text.parse::<Date>().ok());
+    earlier.zip(later).map_or(0, |(earlier, later)| later.duration_since(earlier).as_hours() / 24)
 }
 
 /// The date in UTC, some hours from now.
 fn date_in(books: &Books<'_>, hours: i64) -> String {
-    OffsetDateTime::from_unix_timestamp(books.host.now_s() + hours * 3_600)
-        .map_or_else(|_| String::new(), |at| at.date().to_string())
+    let at = utc::from_us((books.host.now_s() + hours * 3_600).saturating_mul(1_000_000));
+    at.map(|at| at.date().to_string()).unwrap_or_default()
 }
 
 /// Whether a value date is over. `last_cut` is the newest date that the journal has cut off, `today` is the date in UTC, and `west` the

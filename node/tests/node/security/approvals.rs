@@ -3,17 +3,16 @@
 use std::time::Duration;
 
 use prost::Message;
+use tercet_base::utc;
 use tercet_node::approval::{Asked, Call, DONE};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::tls::issue::{Authorities, write_client};
-use tercet_proto::tls::{CLIENT_CA, certificates_of, sign};
+use tercet_proto::tls::{CLIENT_CA, certificates_of, now_s, sign};
 use tercet_proto::topology::Node;
 use tercet_proto::v1;
 use tercet_proto::v1::change_member_request::Change;
-use time::format_description::well_known::Rfc3339;
 
-use super::pki::after;
 use super::{DAY, Secured, assert_refused, three_nodes};
 use crate::support::{free_address, topology, wait_for};
 
@@ -45,7 +44,7 @@ async fn approval(
         epoch: status.epoch,
         requester: LI.into(),
         reason: "a test".into(),
-        expires: after(3_600).format(&Rfc3339).expect("a time"),
+        expires: utc::rfc3339((now_s() + 3_600) * 1_000_000).expect("a time"),
         nonce: format!("{:032x}", rand::random::<u128>()),
     };
     let text = serde_json::to_string(&asked).expect("JSON");

@@ -6,11 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use tercet_base::input;
+use tercet_base::{input, utc};
 use tercet_proto::tls::{CERT, NODE_CA, Subject, certificates_in, domain_of_authority, expiry_of, now_s};
 use tercet_proto::v1;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::files;
 use crate::common::connect::EndpointArgs;
@@ -81,8 +79,7 @@ struct Found {
 }
 
 fn date(at_s: i64) -> String {
-    let at = OffsetDateTime::from_unix_timestamp(at_s).ok();
-    at.and_then(|at| at.format(&Rfc3339).ok()).unwrap_or_else(|| at_s.to_string())
+    utc::rfc3339(at_s.saturating_mul(1_000_000)).unwrap_or_else(|| at_s.to_string())
 }
 
 fn in_dir(dir: &Path) -> Result<Found, Failure> {

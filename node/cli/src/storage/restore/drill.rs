@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use jiff::Timestamp;
 use tercet_backup::{ClusterId, EpochName, Holes, Repository};
 use tercet_clearing::Notice;
 use tercet_clearing::overrides::Doubt;
@@ -20,7 +21,6 @@ use tercet_recovery::restore::lineage::Lineage;
 use tercet_recovery::restore::plan::{JournalCut, Plan};
 use tercet_recovery::restore::{self, EpochChoice, OldUnits, Planner, Reading, Resumer, Successor, Target};
 use tercet_storage::cipher::{Key, WrappingKeys};
-use time::OffsetDateTime;
 
 use super::chains::{self, Restored};
 use super::loss::{Dated, Live, Loss, rpo_us};
@@ -106,7 +106,7 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
             "--endpoint or TERCET_ENDPOINT names the cluster {id}, not {named}"
         )));
     }
-    let (begun, is_json, given) = (OffsetDateTime::now_utc(), args.json, args.anyway.given()?);
+    let (begun, is_json, given) = (Timestamp::now(), args.json, args.anyway.given()?);
     let reached = live.as_ref().and_then(|live| live.as_ref().ok());
     let now_us = tercet_backup::now_us().saturating_add(reached.map_or(0, |live| live.correction_us));
     let reached = reached.cloned();
@@ -245,7 +245,7 @@ fn ensure_only_known_holes(plan: &Plan, known: &[Holes]) -> Result<(), Failure> 
 fn rehearse(
     args: &DrillArgs,
     live: Option<&Live>,
-    begun: OffsetDateTime,
+    begun: Timestamp,
     now_us: i64,
 ) -> Result<(Drill, PathBuf), Failure> {
     let began = Instant::now();
