@@ -7,12 +7,13 @@ mod answers;
 pub(super) mod parts;
 mod sections;
 
-use tercet_program::html;
+use maud::{Html, html};
+use tercet_program::html::page;
 
 use super::disturbed;
 use super::run::{Outcome, Run, State, Step};
 use crate::preflight::{Finding, Level};
-use parts::{Verdict, details, list, table, text, verdict};
+use parts::{Verdict, details, list, table, verdict};
 
 pub(super) const STYLE: &str = "\
 h2{border-top:1px solid var(--line);padding-top:24px}h3{font-size:1rem;margin:1.5rem 0 .3rem}\
@@ -24,30 +25,43 @@ code{overflow-wrap:anywhere;background:var(--page);padding:.1em .3em}\
 @media(max-width:40rem){td,th{padding-right:.6rem;font-size:.9rem}}\
 @media print{details>*{display:block}details::details-content{content-visibility:visible;display:block}h2,figure,tr{break-inside:avoid}}";
 
+const READING: [&str; 5] = [
+    "p50 is the median latency. p99 is the 99th percentile: 1 % of the requests took longer.",
+    "All five nodes and the clients ran on this one machine, and shared its cores. On machines of their own, nodes reach a higher throughput; long links between zones add a round trip to the latency.",
+    "Nodes and clients did not use TLS. A cluster over several machines uses TLS, which takes more CPU time. To see how much: tercet-bench cluster --tls on,off",
+    "A payment is one debit and one credit with a random key and 256 bytes of text. It counts when it is on disk in two zones.",
+    "A payment is also called an entry, and a request an append. It has one payment, or a batch of them.",
+];
+
 /// The page.
 pub(super) fn of(run: &Run) -> String {
     let title = "Benchmark of this machine";
-    let body = [
-        format!("<h1>{title}</h1>\n"),
-        answers::summary(run).iter().map(|(found, answer)| verdict(*found, answer)).collect(),
-        state(run),
-        parts::disturbances(&disturbed::steps(run)),
-        text(&format!(
-            "Tercet {} on {}. Measured on {} in {}.",
-            run.version,
-            run.machine,
-            run.begun,
-            super::minutes(run.seconds)
-        )),
-        answers::all(run),
-        plots(run),
-        warnings(run),
-        machine(run),
-        floors(run),
-        run.steps.iter().map(|step| section(run, step)).collect(),
-        reading(),
-    ];
-    html::page(title, STYLE, &body.concat())
+    let disturbed = disturbed::steps(run);
+    let body = html! {
+        h1 { (title) }
+        @for (found, answer) in answers::summary(run) { (verdict(found, &answer)) }
+        (state(run))
+        @if !disturbed.is_empty() {
+            div.disturbed {
+                p {
+                    b { "Disturbed:" } " the machine can reach a higher throughput and a lower latency than these steps show. "
+                    "Repeat each with the command in its section."
+                }
+                (list(&disturbed))
+            }
+        }
+        p { "Tercet " (run.version) " on " (run.machine.to_string()) ". Measured on " (run.begun) " in " (super::minutes(run.seconds)) "." }
+        (answers::all(run))
+        (plots(run))
+        (warnings(run))
+        h2 { "The machine" }
+        (details(&format!("{} checks", run.findings.len()), &checks(&run.findings)))
+        (floors(run))
+        @for step in &run.steps { (section(run, step)) }
+        h2 { "How to read this page" }
+        (list(&READING))
+    };
+    page(title, STYLE, &body)
 }
 
 /// The answers with which the page begins and what disturbed them, as lines for a terminal.
@@ -58,33 +72,34 @@ pub(super) fn main_figures(run: &Run) -> Vec<String> {
 }
 
 /// What is missing, and why.
-fn state(run: &Run) -> String {
+fn state(run: &Run) -> Html {
     let missing: Vec<String> = run.steps.iter().filter_map(missing).collect();
     let why = match run.state {
-        State::Ended if missing.is_empty() => return String::new(),
+        State::Ended if missing.is_empty() => return Html::default(),
         State::Ended => "Not everything could be measured.",
         State::Interrupted => "The run was interrupted. This is what it had found until then.",
         State::Running => {
             "The run was still going on when this page was written. If it does not go on, it was killed."
         }
     };
-    verdict(Verdict::Bad, why) + &text("Missing:") + &list(&missing)
+    html! { (verdict(Verdict::Bad, why)) p { "Missing:" } (list(&missing)) }
 }
 
 /// The first plot of each step.
-fn plots(run: &Run) -> String {
+fn plots(run: &Run) -> Html {
     let plot = |step: &Step| {
         let Outcome::Measured(measured) = &step.outcome else { return None };
-        let section = sections::of(run, step.kind, &measured.figures);
-        let (title, figure) = (html::escaped(step.kind.title()), parts::first_figure(&section)?);
-        Some(format!("<div><h3>{title}</h3>{figure}</div>\n"))
+        let figure = parts::first_figure(sections::of(run, step.kind, &measured.figures))?;
+        Some(html! { div { h3 { (step.kind.title()) } (figure) } })
     };
-    let plots: Vec<String> = run.steps.iter().filter_map(plot).collect();
-    let void = run.void().map(|why| verdict(Verdict::Bad, &format!("These plots do not count. {why}")));
-    if plots.is_empty() {
-        return String::new();
+    let plots: Vec<Html> = run.steps.iter().filter_map(plot).collect();
+    html! {
+        @if !plots.is_empty() {
+            h2 { "The main plots" }
+            @if let Some(why) = run.void() { (verdict(Verdict::Bad, &format!("These plots do not count. {why}"))) }
+            div.beside { @for plot in plots { (plot) } }
+        }
     }
-    format!("<h2>The main plots</h2>\n{}{}", void.unwrap_or_default(), parts::beside(&plots))
 }
 
 fn missing(step: &Step) -> Option<String> {
@@ -98,22 +113,19 @@ fn missing(step: &Step) -> Option<String> {
     Some(format!("{}: {why}", step.kind.title()))
 }
 
-fn warnings(run: &Run) -> String {
+fn warnings(run: &Run) -> Html {
     let of = |finding: &Finding| format!("{}: {}. {}", finding.what, finding.found, finding.why);
     let found = run.findings.iter().filter(|finding| finding.level >= Level::Warning).map(of);
     let busy = (!disturbed::steps(run).is_empty())
         .then(|| "The machine was not steady during the steps that the top of this page lists.".to_owned());
     let all: Vec<String> = found.chain(run.less.iter().cloned()).chain(busy).collect();
-    let heading = "<h2>What may make these figures better or worse than in production?</h2>\n".to_owned();
-    if all.is_empty() { heading + &text("Nothing was found.") } else { heading + &list(&all) }
+    html! {
+        h2 { "What may make these figures better or worse than in production?" }
+        @if all.is_empty() { p { "Nothing was found." } } @else { (list(&all)) }
+    }
 }
 
-fn machine(run: &Run) -> String {
-    let summary = format!("{} checks", run.findings.len());
-    format!("<h2>The machine</h2>\n{}", details(&summary, &checks(&run.findings)))
-}
-
-pub(super) fn checks(findings: &[Finding]) -> String {
+pub(super) fn checks(findings: &[Finding]) -> Html {
     let rows: Vec<Vec<String>> = findings
         .iter()
         .map(|finding| {
@@ -129,45 +141,36 @@ pub(super) fn checks(findings: &[Finding]) -> String {
 }
 
 /// The medians beside what the disk needs.
-fn floors(run: &Run) -> String {
+fn floors(run: &Run) -> Html {
     let rows = sections::ratios(run);
-    if rows.is_empty() {
-        return String::new();
+    html! {
+        @if !rows.is_empty() {
+            h2 { "Latency against the disk baseline" }
+            p {
+                "The floor is the baseline: one small durable write on this disk, without Tercet, measured just before the step. A payment needs at least one such write, and a round trip to another zone. Steps during which the machine was not steady are left out."
+            }
+            (table(&["", "p50 latency", "floor", "ratio to the floor"], &rows))
+        }
     }
-    let header = ["", "p50 latency", "floor", "ratio to the floor"];
-    "<h2>Latency against the disk baseline</h2>\n".to_owned()
-        + &text(
-            "The floor is the baseline: one small durable write on this disk, without Tercet, measured just before the step. A payment needs at least one such write, and a round trip to another zone. Steps during which the machine was not steady are left out.",
-        )
-        + &table(&header, &rows)
 }
 
-fn section(run: &Run, step: &Step) -> String {
-    let heading = format!("<h2>{}</h2>\n", html::escaped(step.kind.title()));
-    let command =
-        format!("<p class=\"small\">To repeat it: <code>{}</code></p>\n", html::escaped(&step.command));
-    let Outcome::Measured(measured) = &step.outcome else {
-        let why = missing(step).unwrap_or_default();
-        return heading + &text(&why) + &command;
-    };
-    let took = text(&format!(
-        "It took {:.0} s. Meanwhile other processes used {:.0} % of the CPU, and the hypervisor took {:.0} %.",
-        measured.seconds, measured.neighbours.others_percent, measured.neighbours.steal_percent
-    ));
-    let failure = measured.failure.as_ref().map(|why| verdict(Verdict::Bad, &format!("Incomplete: {why}.")));
-    let figures = sections::of(run, step.kind, &measured.figures);
-    [heading, failure.unwrap_or_default(), figures, took, command].concat()
-}
-
-fn reading() -> String {
-    let lines = [
-        "p50 is the median latency. p99 is the 99th percentile: 1 % of the requests took longer.",
-        "All five nodes and the clients ran on this one machine, and shared its cores. On machines of their own, nodes reach a higher throughput; long links between zones add a round trip to the latency.",
-        "Nodes and clients did not use TLS. A cluster over several machines uses TLS, which takes more CPU time. To see how much: tercet-bench cluster --tls on,off",
-        "A payment is one debit and one credit with a random key and 256 bytes of text. It counts when it is on disk in two zones.",
-        "A payment is also called an entry, and a request an append. It has one payment, or a batch of them.",
-    ];
-    "<h2>How to read this page</h2>\n".to_owned() + &list(&lines.map(str::to_owned))
+fn section(run: &Run, step: &Step) -> Html {
+    html! {
+        h2 { (step.kind.title()) }
+        @if let Outcome::Measured(measured) = &step.outcome {
+            @if let Some(why) = &measured.failure { (verdict(Verdict::Bad, &format!("Incomplete: {why}."))) }
+            (sections::of(run, step.kind, &measured.figures))
+            p {
+                (format!(
+                    "It took {:.0} s. Meanwhile other processes used {:.0} % of the CPU, and the hypervisor took {:.0} %.",
+                    measured.seconds, measured.neighbours.others_percent, measured.neighbours.steal_percent
+                ))
+            }
+        } @else {
+            p { (missing(step).unwrap_or_default()) }
+        }
+        p.small { "To repeat it: " code { (step.command) } }
+    }
 }
 
 #[cfg(test)]
@@ -364,7 +367,7 @@ mod tests {
             let outcome = sweep(vec![case(20_000.0, 12_000.0, None)], 80.0, (others_percent, 0.0));
             let run = run(State::Ended, vec![(Kind::Sweep, outcome)]);
             let (page, said) = (of(&run), main_figures(&run));
-            assert!(page.contains(&format!("</h1>\n<p class=\"verdict good\">{answer}</p>")), "{page}");
+            assert!(page.contains(&format!("</h1><p class=\"verdict good\">{answer}</p>")), "{page}");
             let (top, rest) = page.split_once("<h2>").unwrap();
             assert!(!top.contains("<figure>") && rest.contains("<figure>"));
             assert_eq!(top.contains("Disturbed"), is_marked);

@@ -1,11 +1,11 @@
 //! A run as one self-contained HTML page: the faults, their effect on clients, and the leaders.
 //!
-//! Invariants: every text that comes from elsewhere is escaped; the page refers to nothing outside itself; the drawing's x axis is
-//! the workload's time, the same for every row.
+//! Invariants: the page refers to nothing outside itself; the drawing's x axis is the workload's time, the same for every row.
 
-use std::fmt::Write;
+use std::ops::Range;
 
-use tercet_program::html::{self, escaped};
+use maud::{Html, html};
+use tercet_program::html::page;
 
 use super::{Acknowledgements, Report, Verdict, classes, to_ms};
 use crate::history::{History, Places};
@@ -34,36 +34,31 @@ pub fn render(report: &Report, history: &History) -> String {
         Verdict::Pass => ("good", "PASS"),
         Verdict::Violation => ("bad", "VIOLATION"),
     };
-    let name = escaped(&report.scenario);
-    let mut body = format!("<h1>{name} <span class=\"{colour}\">{word}</span></h1>\n");
-    // Writing into a string cannot fail.
-    let _ = write_body(&mut body, report, history);
-    html::page(&format!("{}: {word}", report.scenario), STYLE, &body)
+    let body = html! {
+        h1 { (report.scenario) " " span class=(colour) { (word) } }
+        table { @for (name, text) in facts(report) { tr { th { (name) } td { (text) } } } }
+        h2 { "Timeline" }
+        (Timeline::new(history).draw(report, &history.header.places))
+        (faults(report))
+        (findings(report))
+    };
+    page(&format!("{}: {word}", report.scenario), STYLE, &body)
 }
 
-fn write_body(page: &mut String, report: &Report, history: &History) -> std::fmt::Result {
-    facts(page, report)?;
-    page.push_str("<h2>Timeline</h2>\n");
-    Timeline::new(history).draw(page, report, &history.header.places)?;
-    faults(page, report)?;
-    findings(page, report)
-}
-
-fn facts(page: &mut String, report: &Report) -> std::fmt::Result {
-    page.push_str("<table>\n");
-    let mut row =
-        |name: &str, text: &str| writeln!(page, "<tr><th>{name}</th><td>{}</td></tr>", escaped(text));
-    row("seed", &report.seed.to_string())?;
-    row("commit", &report.commit)?;
-    row("nodes", &format!("version {}, SHA-256 {}", report.version, report.executable))?;
-    row("disk", &report.disk)?;
+fn facts(report: &Report) -> Vec<(&'static str, String)> {
+    let mut rows = vec![
+        ("seed", report.seed.to_string()),
+        ("commit", report.commit.clone()),
+        ("nodes", format!("version {}, SHA-256 {}", report.version, report.executable)),
+        ("disk", report.disk.clone()),
+    ];
     if let Some(judgement) = &report.judgement {
         for (name, counts) in [("appends", judgement.appends), ("reads", judgement.reads)] {
             let text = format!(
                 "{} ok, {} refused, {} unknown, of {} in {:.1} s",
                 counts.ok, counts.refused, counts.unknown, counts.invoked, report.workload_seconds
             );
-            row(name, &text)?;
+            rows.push((name, text));
         }
         let text = format!(
             "{} entries; {} keys acknowledged; of the keys with an unknown outcome, {} were committed and {} were not",
@@ -72,54 +67,44 @@ fn facts(page: &mut String, report: &Report) -> std::fmt::Result {
             judgement.unknown_present,
             judgement.unknown_absent
         );
-        row("final log", &text)?;
-        row("data loss (RPO)", &format!("{} acknowledged keys lost{}", judgement.lost, classes(judgement)))?;
+        let lost = format!("{} acknowledged keys lost{}", judgement.lost, classes(judgement));
+        rows.extend([("final log", text), ("data loss (RPO)", lost)]);
     }
-    row(
-        "recovery time (RTO)",
-        &format!("{:.0} ms, the longest time without an acknowledgement", report.rto_ms),
-    )?;
-    row("processes killed", &report.kills.to_string())?;
+    let rto = format!("{:.0} ms, the longest time without an acknowledgement", report.rto_ms);
+    rows.extend([("recovery time (RTO)", rto), ("processes killed", report.kills.to_string())]);
     if !report.proofs.is_empty() {
         let text =
             format!("{} health checks over blackholed links timed out, as expected", report.proofs.len());
-        row("blackholes verified", &text)?;
+        rows.push(("blackholes verified", text));
     }
-    if let Some(packets) = report.packets_dropped {
-        row("packets dropped", &packets.to_string())?;
-    }
-    page.push_str("</table>\n");
-    Ok(())
+    rows.extend(report.packets_dropped.map(|packets| ("packets dropped", packets.to_string())));
+    rows
 }
 
-fn faults(page: &mut String, report: &Report) -> std::fmt::Result {
-    page.push_str(
-        "<h2>Faults</h2>\n<table><tr><th>start</th><th>end</th><th>fault</th><th>recovery time (RTO)</th></tr>\n",
-    );
-    for fault in &report.faults {
-        let end = fault.span.end.map_or_else(|| "not healed".to_owned(), seconds);
-        writeln!(
-            page,
-            "<tr><td class=\"num\">{}</td><td class=\"num\">{end}</td><td>{}</td><td class=\"num\">{:.0} ms</td></tr>",
-            seconds(fault.span.begin),
-            escaped(&fault.span.what),
-            fault.rto_ms
-        )?;
+fn faults(report: &Report) -> Html {
+    html! {
+        h2 { "Faults" }
+        table {
+            tr { th { "start" } th { "end" } th { "fault" } th { "recovery time (RTO)" } }
+            @for fault in &report.faults {
+                tr {
+                    td.num { (seconds(fault.span.begin)) }
+                    td.num { (fault.span.end.map_or_else(|| "not healed".to_owned(), seconds)) }
+                    td { (fault.span.what) }
+                    td.num { (format!("{:.0} ms", fault.rto_ms)) }
+                }
+            }
+        }
     }
-    page.push_str("</table>\n");
-    Ok(())
 }
 
-fn findings(page: &mut String, report: &Report) -> std::fmt::Result {
-    let violations = report.judgement.iter().flat_map(|judgement| &judgement.violations);
-    let texts: Vec<String> = violations
-        .map(|violation| format!("VIOLATED {violation}"))
-        .chain(report.unmet.iter().map(|unmet| format!("NOT MET {unmet}")))
-        .collect();
-    if !texts.is_empty() {
-        page.push_str("<h2 class=\"bad\">Findings</h2>\n");
+fn findings(report: &Report) -> Html {
+    let violations: Vec<_> = report.judgement.iter().flat_map(|judgement| &judgement.violations).collect();
+    html! {
+        @if !violations.is_empty() || !report.unmet.is_empty() { h2.bad { "Findings" } }
+        @for violation in violations { pre { "VIOLATED " (violation.to_string()) } }
+        @for unmet in &report.unmet { pre { "NOT MET " (unmet) } }
     }
-    texts.iter().try_for_each(|text| writeln!(page, "<pre>{}</pre>", escaped(text)))
 }
 
 fn seconds(nanoseconds: u64) -> String {
@@ -144,116 +129,94 @@ impl Timeline {
         LEFT + (WIDTH - LEFT) * to_ms(t.min(self.length)) / to_ms(self.length)
     }
 
-    fn draw(&self, page: &mut String, report: &Report, places: &Places) -> std::fmt::Result {
+    fn draw(&self, report: &Report, places: &Places) -> Html {
         let leaders_at = BAR * 1.25;
         let faults_at = leaders_at + BAR * 2.5;
         let columns_at = faults_at + BAR * 1.25 * to_rows(report.faults.len()) + BAR;
         let bottom = columns_at + COLUMNS;
-        writeln!(
-            page,
-            "<svg viewBox=\"0 0 {WIDTH} {:.1}\" role=\"img\" aria-label=\"leaders, faults and acknowledgements over time\">",
-            bottom + 24.0
-        )?;
-        self.gaps(page, leaders_at, bottom)?;
-        self.axis(page, bottom)?;
-        self.leaders(page, report, places, leaders_at)?;
-        for (fault, row) in report.faults.iter().zip(0_u32..) {
-            let y = faults_at + BAR * 1.25 * f64::from(row);
-            let (from, to) = (self.x(fault.span.begin), self.x(fault.span.end.unwrap_or(self.length)));
-            let what = escaped(&fault.span.what);
-            label(page, y, &format!("fault {}", fault.span.fault))?;
-            writeln!(
-                page,
-                "<rect class=\"fault\" x=\"{from:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{BAR}\"><title>{what}</title></rect>",
-                (to - from).max(1.0)
-            )?;
+        html! {
+            svg viewBox={ "0 0 " (WIDTH) " " (coordinate(bottom + 24.0)) } role="img"
+                aria-label="leaders, faults and acknowledgements over time" {
+                @for (from, to) in self.acknowledgements.gaps(GAP) {
+                    @let title = format!("{:.0} ms without an acknowledgement", to_ms(to - from));
+                    (self.bar("gap", from..to, leaders_at..bottom, &title))
+                }
+                (self.axis(bottom))
+                (self.leaders(report, places, leaders_at))
+                @for (fault, row) in report.faults.iter().zip(0_u32..) {
+                    @let (span, y) = (&fault.span, faults_at + BAR * 1.25 * f64::from(row));
+                    (label(y, &format!("fault {}", span.fault)))
+                    (self.bar("fault", span.begin..span.end.unwrap_or(self.length), y..y + BAR, &span.what))
+                }
+                (self.columns(columns_at))
+            }
         }
-        self.columns(page, columns_at)?;
-        page.push_str("</svg>\n");
-        Ok(())
     }
 
-    /// Marks the gaps between acknowledgements, over all rows.
-    fn gaps(&self, page: &mut String, top: f64, bottom: f64) -> std::fmt::Result {
-        for (from, to) in self.acknowledgements.gaps(GAP) {
-            let (left, right) = (self.x(from), self.x(to));
-            writeln!(
-                page,
-                "<rect class=\"gap\" x=\"{left:.1}\" y=\"{top:.1}\" width=\"{:.1}\" height=\"{:.1}\"><title>{:.0} ms without an acknowledgement</title></rect>",
-                right - left,
-                bottom - top,
-                to_ms(to - from)
-            )?;
+    /// A rectangle over a span of time, wide enough to be seen.
+    fn bar(&self, class: &str, time: Range<u64>, y: Range<f64>, title: &str) -> Html {
+        let (left, right) = (self.x(time.start), self.x(time.end));
+        html! {
+            rect class=(class) x=(coordinate(left)) y=(coordinate(y.start)) width=(coordinate((right - left).max(1.0)))
+                height=(coordinate(y.end - y.start)) { @if !title.is_empty() { title { (title) } } }
         }
-        Ok(())
     }
 
-    fn axis(&self, page: &mut String, bottom: f64) -> std::fmt::Result {
+    fn axis(&self, bottom: f64) -> Html {
         const SECOND: u64 = 1_000_000_000;
         let step = [1, 2, 5, 10, 20, 60, 300]
             .into_iter()
             .find(|step| self.length / (step * SECOND) <= 15)
             .unwrap_or(3_600);
-        for at in (0..=self.length / SECOND).filter(|at| at % step == 0) {
-            let x = self.x(at * SECOND);
-            writeln!(
-                page,
-                "<line class=\"grid\" x1=\"{x:.1}\" y1=\"12\" x2=\"{x:.1}\" y2=\"{bottom:.1}\"/>"
-            )?;
-            let y = bottom + 14.0;
-            writeln!(page, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"middle\">{at} s</text>")?;
+        html! {
+            @for at in (0..=self.length / SECOND).filter(|at| at % step == 0) {
+                @let x = coordinate(self.x(at * SECOND));
+                line.grid x1=(x) y1="12" x2=(x) y2=(coordinate(bottom)) {}
+                text x=(x) y=(coordinate(bottom + 14.0)) text-anchor="middle" { (at) " s" }
+            }
         }
-        Ok(())
     }
 
     /// The leaders, coloured by zone. Each bar lasts from when a node was first seen to lead until the next leader was.
-    fn leaders(&self, page: &mut String, report: &Report, places: &Places, y: f64) -> std::fmt::Result {
-        label(page, y, "leader")?;
+    fn leaders(&self, report: &Report, places: &Places, y: f64) -> Html {
         let mut zones: Vec<&str> = places.values().map(|place| place.zone.as_str()).collect();
         zones.sort_unstable();
         zones.dedup();
         let ends = report.leaders.iter().skip(1).map(|next| next.t).chain([self.length]);
-        for (leader, end) in report.leaders.iter().zip(ends) {
-            let zone = places.get(&leader.node).map_or("?", |place| place.zone.as_str());
-            let colour = zones.iter().position(|known| *known == zone).unwrap_or(3).min(3);
-            let (from, to) = (self.x(leader.t), self.x(end));
-            let who = escaped(&leader.node);
-            writeln!(
-                page,
-                "<rect class=\"zone{colour}\" x=\"{from:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{BAR}\"><title>{who}, zone {}, term {}</title></rect>",
-                (to - from).max(1.0),
-                escaped(zone),
-                leader.term
-            )?;
-            writeln!(page, "<text class=\"on\" x=\"{:.1}\" y=\"{:.1}\">{who}</text>", from + 3.0, y + 12.0)?;
+        html! {
+            (label(y, "leader"))
+            @for (leader, end) in report.leaders.iter().zip(ends) {
+                @let zone = places.get(&leader.node).map_or("?", |place| place.zone.as_str());
+                @let colour = zones.iter().position(|known| *known == zone).unwrap_or(3).min(3);
+                @let title = format!("{}, zone {zone}, term {}", leader.node, leader.term);
+                (self.bar(&format!("zone{colour}"), leader.t..end, y..y + BAR, &title))
+                text.on x=(coordinate(self.x(leader.t) + 3.0)) y=(coordinate(y + 12.0)) { (leader.node) }
+            }
         }
-        Ok(())
     }
 
     /// Acknowledged appends per slice of time.
-    fn columns(&self, page: &mut String, top: f64) -> std::fmt::Result {
+    fn columns(&self, top: f64) -> Html {
         let slice = (self.length / SLICES).max(1);
         let counts: Vec<usize> =
             (0..SLICES).map(|at| self.acknowledgements.between(at * slice, (at + 1) * slice)).collect();
-        let most = counts.iter().copied().max().unwrap_or(0).max(1);
-        label(page, top, "acknowledged")?;
-        label(page, top + BAR, &format!("max {:.0}/s", per_second(most, slice)))?;
-        for (at, count) in (0_u64..).zip(&counts).filter(|(_, count)| **count > 0) {
-            let height = COLUMNS * ratio(*count, most);
-            let (from, to) = (self.x(at * slice), self.x((at + 1) * slice));
-            writeln!(
-                page,
-                "<rect class=\"ack\" x=\"{from:.1}\" y=\"{:.1}\" width=\"{:.1}\" height=\"{height:.1}\"/>",
-                top + COLUMNS - height,
-                (to - from).max(0.5)
-            )?;
+        let (most, bottom) = (counts.iter().copied().max().unwrap_or(0).max(1), top + COLUMNS);
+        html! {
+            (label(top, "acknowledged"))
+            (label(top + BAR, &format!("max {:.0}/s", per_second(most, slice))))
+            @for (at, count) in (0_u64..).zip(counts).filter(|(_, count)| *count > 0) {
+                (self.bar("ack", at * slice..(at + 1) * slice, bottom - COLUMNS * ratio(count, most)..bottom, ""))
+            }
         }
-        Ok(())
     }
 }
 
-fn label(page: &mut String, y: f64, text: &str) -> std::fmt::Result {
-    writeln!(page, "<text x=\"0\" y=\"{:.1}\">{}</text>", y + 12.0, escaped(text))
+fn coordinate(value: f64) -> String {
+    format!("{value:.1}")
+}
+
+fn label(y: f64, text: &str) -> Html {
+    html! { text x="0" y=(coordinate(y + 12.0)) { (text) } }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of a run are far below 2^52")]

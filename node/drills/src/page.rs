@@ -61,7 +61,7 @@ pub(crate) fn render(report: &Report) -> String {
         h2 { "Checks before the drill" }
         (check_table(&report.checks))
     };
-    page(&format!("Drill {}", report.id), STYLE, &body.into_string())
+    page(&format!("Drill {}", report.id), STYLE, &body)
 }
 
 /// The banner with the verdict and the targets that were not tested.

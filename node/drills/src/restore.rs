@@ -183,7 +183,7 @@ impl RestoreReport {
                 }
             }
         };
-        page(&format!("Drill {}", self.id), STYLE, &body.into_string())
+        page(&format!("Drill {}", self.id), STYLE, &body)
     }
 }
 

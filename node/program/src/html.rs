@@ -1,6 +1,8 @@
-//! What all reports in HTML share: escaping, the common style, and the frame of a page.
+//! What all reports in HTML share: the common style, and the frame of a page.
 //!
 //! Invariant: a page refers to nothing outside itself, and reads well on a phone, on a large screen and on paper.
+
+use maud::{DOCTYPE, Html, html};
 
 /// For text, tables and verdicts, in the console's light colours. Pages add what only they have.
 const STYLE: &str = "\
@@ -20,31 +22,22 @@ pre{white-space:pre-wrap;overflow-wrap:anywhere;background:var(--page);padding:1
 svg{width:100%;height:auto}\
 @media print{body{background:none}body>header{padding:0;background:none;color:inherit}main{max-width:none;margin:0;padding:0;border:0}}";
 
-/// Text as it must stand in a page, also in attributes.
-pub fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\'' => out.push_str("&#39;"),
-            other => out.push(other),
+/// A page with this title. `style` follows the common one.
+pub fn page(title: &str, style: &'static str, body: &Html) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width,initial-scale=1";
+                title { (title) }
+                style { (Html::from_already_escaped_const(STYLE)) (Html::from_already_escaped_const(style)) }
+            }
+            body { header { "Tercet" } main { (body) } }
         }
-    }
-    out
-}
-
-/// A page with this title, which is escaped here. `style` follows the common one; `body` is HTML.
-pub fn page(title: &str, style: &str, body: &str) -> String {
-    format!(
-        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
-         <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\
-         <title>{}</title><style>{STYLE}{style}</style></head>\n\
-         <body><header>Tercet</header><main>\n{body}</main></body></html>\n",
-        escaped(title)
-    )
+        "\n"
+    };
+    page.into_string()
 }
 
 #[cfg(test)]
@@ -53,8 +46,7 @@ mod tests {
 
     #[test]
     fn text_cannot_become_markup() {
-        assert_eq!(escaped("a<b>&\"c'"), "a&lt;b&gt;&amp;&quot;c&#39;");
-        let page = page("</title><script>", "", "<p>x</p>");
-        assert!(!page.contains("<script>") && page.contains("<p>x</p>"));
+        let page = page("</title><script>", "a>b{}", &html! { p { "x" } });
+        assert!(!page.contains("<script>") && page.contains("<p>x</p>") && page.contains("a>b{}"));
     }
 }

@@ -1,14 +1,13 @@
 //! The page of a run on a deployed cluster: the answer and the bottleneck first, then the load, links, hosts and nodes.
-//!
-//! Invariant: all text goes through `parts`, because names and findings come from files and from other machines.
 
 use jiff::Timestamp;
-use tercet_program::html;
+use maud::{Html, html};
+use tercet_program::html::page;
 
 use crate::nvme::deployed::bottleneck::Way;
 use crate::nvme::deployed::report::{Measurement, NodeFigures, Run};
 use crate::nvme::deployed::words;
-use crate::nvme::page::parts::{Verdict, details, figure, list, ms, table, text, verdict};
+use crate::nvme::page::parts::{Verdict, figure, list, ms, table, verdict};
 use crate::nvme::page::{STYLE, checks};
 use crate::nvme::run::State;
 use crate::plot::{grouped, throughput_and_latency};
@@ -27,23 +26,23 @@ pub(in crate::nvme) fn of(run: &Run) -> String {
         Some(absence) => format!("{} nodes ({absence})", seen.answering.len()),
         None => format!("{} nodes", cluster.nodes.len()),
     };
-    let body = [
-        format!("<h1>{title}</h1>\n"),
-        text(&format!(
-            "The cluster {} with {nodes_seen}, {tls} TLS. Measured on {} by tercet-bench {}, from {}.",
-            cluster.name, run.begun, run.version, run.machine
-        )),
-        state(run),
-        verdict(is_carried.map_or(Verdict::Open, Verdict::of), &answer),
-        bottleneck(run),
-        warnings(run),
-        load(run),
-        links(run),
-        hosts(run),
-        nodes(run),
-        reading(run),
-    ];
-    html::page(title, STYLE, &body.concat())
+    let body = html! {
+        h1 { (title) }
+        p {
+            "The cluster " (cluster.name) " with " (nodes_seen) ", " (tls) " TLS. "
+            "Measured on " (run.begun) " by tercet-bench " (run.version) ", from " (run.machine.to_string()) "."
+        }
+        (state(run))
+        (verdict(is_carried.map_or(Verdict::Open, Verdict::of), &answer))
+        h2 { "The bottleneck" } (bottleneck(run))
+        h2 { "Warnings" } (warnings(run))
+        h2 { "The load" } (load(run))
+        h2 { "Round trips" } (links(run))
+        h2 { "The hosts' disk floors" } (hosts(run))
+        h2 { "The nodes' own figures" } (nodes(run))
+        h2 { "How to read this page" } (reading(run))
+    };
+    page(title, STYLE, &body)
 }
 
 fn time(ms_or_none: Option<f64>) -> String {
@@ -54,10 +53,10 @@ fn number(value: Option<f64>) -> String {
     value.map_or(ABSENT.to_owned(), grouped)
 }
 
-fn state(run: &Run) -> String {
+fn state(run: &Run) -> Html {
     let why = match (run.state, &run.failure) {
         (_, Some(why)) => format!("The run ended early: {why}."),
-        (State::Ended, None) => return String::new(),
+        (State::Ended, None) => return Html::default(),
         (State::Interrupted, None) => {
             "The run was interrupted. This is what it had found until then.".to_owned()
         }
@@ -73,7 +72,7 @@ fn deciding(run: &Run) -> Option<&Measurement> {
     run.measurements.get(run.bottleneck.measurement?)
 }
 
-fn bottleneck(run: &Run) -> String {
+fn bottleneck(run: &Run) -> Html {
     let case = deciding(run).map(|Measurement { load, .. }| {
         let too_high = load.too_high.as_ref().map(|why| format!(" That rate is too high: {why}."));
         format!(
@@ -87,15 +86,14 @@ fn bottleneck(run: &Run) -> String {
     });
     let evidence: Vec<String> =
         case.into_iter().chain(run.bottleneck.evidence.iter().map(ToString::to_string)).collect();
-    let advice = run.bottleneck.cause.advice().map(text).unwrap_or_default();
-    format!(
-        "<h2>The bottleneck</h2>\n{}{}{advice}",
-        verdict(Verdict::Open, &words::bottleneck(run)),
-        list(&evidence)
-    )
+    html! {
+        (verdict(Verdict::Open, &words::bottleneck(run)))
+        (list(&evidence))
+        @if let Some(advice) = run.bottleneck.cause.advice() { p { (advice) } }
+    }
 }
 
-fn warnings(run: &Run) -> String {
+fn warnings(run: &Run) -> Html {
     let of_hosts = run.cluster.nodes.iter().flat_map(|node| {
         let findings = node.host.iter().flat_map(|host| &host.findings);
         let warnings = findings.filter(|finding| finding.level >= Level::Warning);
@@ -111,10 +109,14 @@ fn warnings(run: &Run) -> String {
         .chain(other_load)
         .chain(of_hosts)
         .collect();
-    "<h2>Warnings</h2>\n".to_owned() + &if all.is_empty() { text("Nothing was found.") } else { list(&all) }
+    if all.is_empty() {
+        html! { p { "Nothing was found." } }
+    } else {
+        list(&all)
+    }
 }
 
-fn load(run: &Run) -> String {
+fn load(run: &Run) -> Html {
     let row = |case: &Measurement| {
         let (load, way) = (&case.load, Way::of(run, case));
         let latency = |us: f64| time((load.latency.count > 0).then_some(us / 1e3));
@@ -136,23 +138,18 @@ fn load(run: &Run) -> String {
         ]
     };
     let rates = run.report_of(run.rates());
-    let highest = rates
-        .highest_rate()
-        .map(|rate| text(&format!("The highest sustained rate is {} a second.", grouped(rate))));
     let header = ["", "payments/s", "p50", "p99", "max", "floor", "leader", "floor set by", ""];
     let has_geo = run.measurements.iter().any(|case| case.class == crate::nvme::deployed::report::Class::Geo);
-    [
-        "<h2>The load</h2>\n".to_owned(),
-        highest.unwrap_or_default(),
-        figure(&throughput_and_latency(&rates, run.asked.p99_ms), "Latency against throughput."),
-        table(&header, &run.measurements.iter().map(row).collect::<Vec<_>>()),
-        text("The floor is a call to the leader, the round trip to the last voter that the class waits for, and one durable write on its host."),
-        if has_geo { String::new() } else { text("Class geo was not measured. It is left out while it is degraded or cannot be reached.") },
-    ]
-    .concat()
+    html! {
+        @if let Some(rate) = rates.highest_rate() { p { "The highest sustained rate is " (grouped(rate)) " a second." } }
+        (figure(&throughput_and_latency(&rates, run.asked.p99_ms), "Latency against throughput."))
+        (table(&header, &run.measurements.iter().map(row).collect::<Vec<_>>()))
+        p { "The floor is a call to the leader, the round trip to the last voter that the class waits for, and one durable write on its host." }
+        @if !has_geo { p { "Class geo was not measured. It is left out while it is degraded or cannot be reached." } }
+    }
 }
 
-fn links(run: &Run) -> String {
+fn links(run: &Run) -> Html {
     let place = |name: &str| {
         run.cluster.node(name).map_or(name.to_owned(), |node| format!("{name} (zone {})", node.zone))
     };
@@ -167,15 +164,16 @@ fn links(run: &Run) -> String {
             remark.to_owned(),
         ]
     });
-    "<h2>Round trips</h2>\n".to_owned()
-        + &table(&["from the leader", "to", "measured", "declared", ""], &rows.collect::<Vec<_>>())
-        + &text(
-            "Each is the shortest that the leader measured on its own connection. Links between followers are not measured. Heartbeats \
-             and election time-outs follow from the declared values, so values that are too low cause elections.",
-        )
+    html! {
+        (table(&["from the leader", "to", "measured", "declared", ""], &rows.collect::<Vec<_>>()))
+        p {
+            "Each is the shortest that the leader measured on its own connection. Links between followers are not measured. Heartbeats "
+            "and election time-outs follow from the declared values, so values that are too low cause elections."
+        }
+    }
 }
 
-fn hosts(run: &Run) -> String {
+fn hosts(run: &Run) -> Html {
     let rows = run.cluster.nodes.iter().map(|node| {
         let host = node.host.as_ref();
         let date = host.and_then(|host| Timestamp::from_second(host.measured_at_s).ok());
@@ -188,19 +186,18 @@ fn hosts(run: &Run) -> String {
             host.map_or("no file is used".to_owned(), |host| host.machine.to_string()),
         ]
     });
-    let checked = run.cluster.nodes.iter().filter_map(|node| {
-        let host = node.host.as_ref()?;
-        Some(details(&format!("The checks of {}", node.name), &(text(&host.disk) + &checks(&host.findings))))
-    });
     let header = ["node", "4 KiB write, p50", "p99", "MB/s in 1 MiB writes", "measured", "machine"];
-    format!(
-        "<h2>The hosts' disk floors</h2>\n{}{}",
-        table(&header, &rows.collect::<Vec<_>>()),
-        checked.collect::<String>()
-    )
+    html! {
+        (table(&header, &rows.collect::<Vec<_>>()))
+        @for node in &run.cluster.nodes {
+            @if let Some(host) = &node.host {
+                details { summary { "The checks of " (node.name) } p { (host.disk) } (checks(&host.findings)) }
+            }
+        }
+    }
 }
 
-fn node_table(case: &Measurement) -> String {
+fn node_table(case: &Measurement) -> Html {
     let row = |figures: &NodeFigures| {
         let metrics = figures.metrics.as_ref();
         let cpu = metrics.and_then(|metrics| metrics.cpu);
@@ -237,26 +234,20 @@ fn node_table(case: &Measurement) -> String {
     table(&header, &case.nodes.iter().map(row).collect::<Vec<_>>())
 }
 
-fn nodes(run: &Run) -> String {
-    let first = deciding(run).map(|case| text(&format!("{}:", case.load.name)) + &node_table(case));
-    let each: String = run
-        .measurements
-        .iter()
-        .map(|case| text(&format!("{}:", case.load.name)) + &node_table(case))
-        .collect();
-    let explained = text(
-        "Times are means. Append is from a request's arrival to its answer. Replication lag is from a record's arrival in the leader's log until \
-         the leader knows that it is durable on the node. Flush and apply are how long it waits there for the disk and for the ledger. A \
-         follower that the class does not need gets its records later. The figures include the work of other clients.",
-    );
-    format!(
-        "<h2>The nodes' own figures</h2>\n{}{explained}{}",
-        first.unwrap_or_default(),
-        details("Every case", &each)
-    )
+fn nodes(run: &Run) -> Html {
+    let named = |case: &Measurement| html! { p { (case.load.name) ":" } (node_table(case)) };
+    html! {
+        @if let Some(case) = deciding(run) { (named(case)) }
+        p {
+            "Times are means. Append is from a request's arrival to its answer. Replication lag is from a record's arrival in the leader's log until "
+            "the leader knows that it is durable on the node. Flush and apply are how long it waits there for the disk and for the ledger. A "
+            "follower that the class does not need gets its records later. The figures include the work of other clients."
+        }
+        details { summary { "Every case" } @for case in &run.measurements { (named(case)) } }
+    }
 }
 
-fn reading(run: &Run) -> String {
+fn reading(run: &Run) -> Html {
     let (cluster, appended) = (&run.cluster, run.measurements.iter().map(|case| case.appended).sum::<u64>());
     let lines = [
         format!("The cases above appended {appended} payments to the journal {}. They stay in the ledger for ever.", cluster.journal),
@@ -265,7 +256,7 @@ fn reading(run: &Run) -> String {
         "No node was stopped. To learn how long clients wait when a zone is lost, run a drill: tercet drill run".to_owned(),
         format!("To repeat it: {}", run.command),
     ];
-    "<h2>How to read this page</h2>\n".to_owned() + &list(&lines)
+    list(&lines)
 }
 
 #[cfg(test)]

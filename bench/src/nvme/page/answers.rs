@@ -1,8 +1,9 @@
 //! The top of the page: what the machine carries, for readers who know nothing of the project.
 
+use maud::{Html, html};
 use tercet_proto::money::format_count;
 
-use super::parts::{Verdict, ms, table, text, verdict};
+use super::parts::{Verdict, ms, table, verdict};
 use crate::failover::cluster::Fault;
 use crate::failover::report::{Report as Failover, Waits};
 use crate::figures::CaseFigures;
@@ -15,8 +16,19 @@ use crate::report::Report;
 use crate::sweep::KEPT_UP;
 
 /// All answers.
-pub(super) fn all(run: &Run) -> String {
-    [payments(run), waiting(run), returning(run), lost(run)].concat()
+pub(super) fn all(run: &Run) -> Html {
+    let answers = [
+        ("How many payments a second?", payments(run)),
+        ("How long do clients wait when a zone is lost?", waiting(run)),
+        ("How long does a node need to recover?", returning(run)),
+        ("Was anything lost?", lost(run)),
+    ];
+    html! {
+        @for (question, answer) in answers {
+            h2 { (question) }
+            @if let Some(answer) = answer { (answer) } @else { p { "This has not been measured." } }
+        }
+    }
 }
 
 /// The main figures, each as a sentence that can stand alone. What was not measured is left out.
@@ -58,24 +70,9 @@ fn highest_rate(run: &Run, report: &Report) -> Option<String> {
     })
 }
 
-fn payments(run: &Run) -> String {
-    let mut html = String::from("<h2>How many payments a second?</h2>\n");
-    let Some((report, (found, answer))) = rates_answer(run) else {
-        return html + &text("This has not been measured.");
-    };
+fn payments(run: &Run) -> Option<Html> {
+    let (report, (found, answer)) = rates_answer(run)?;
     let rates = report.rates();
-    html += &verdict(found, &answer);
-    html.extend(highest_rate(run, report).as_deref().map(text));
-    html += &text(&format!("Each rate was measured for {} s.", report.seconds));
-    if found != Verdict::Good {
-        html += &text(&format!(
-            "Here five nodes and the clients share {} cores. tercet-bench nvme --endpoints measures nodes that have machines of their own.",
-            run.machine.cores
-        ));
-    }
-    html += &text(
-        "Open loop: single payments arrive at a fixed rate, whether or not earlier ones are acknowledged. Each is on disk in two zones before it is acknowledged. A rate is tried again before it counts as too high. To test another target, give --rate and --p99-limit-ms.",
-    );
     let rows: Vec<Vec<String>> = rates
         .iter()
         .map(|case| {
@@ -97,9 +94,22 @@ fn payments(run: &Run) -> String {
             ]
         })
         .collect();
-    html += &table(&["payments a second", "p99 latency", "sustained"], &rows);
-    html.extend(batches(run).iter().map(|sentence| text(sentence)));
-    html
+    Some(html! {
+        (verdict(found, &answer))
+        @if let Some(highest) = highest_rate(run, report) { p { (highest) } }
+        p { "Each rate was measured for " (report.seconds) " s." }
+        @if found != Verdict::Good {
+            p {
+                "Here five nodes and the clients share " (run.machine.cores) " cores. "
+                "tercet-bench nvme --endpoints measures nodes that have machines of their own."
+            }
+        }
+        p {
+            "Open loop: single payments arrive at a fixed rate, whether or not earlier ones are acknowledged. Each is on disk in two zones before it is acknowledged. A rate is tried again before it counts as too high. To test another target, give --rate and --p99-limit-ms."
+        }
+        (table(&["payments a second", "p99 latency", "sustained"], &rows))
+        @for sentence in batches(run) { p { (sentence) } }
+    })
 }
 
 /// What batches carry. Nothing is said of those that met an error, or that no disk has kept.
@@ -194,18 +204,9 @@ fn waiting_answer(run: &Run, report: &Failover) -> (Verdict, String) {
     (found, format!("{longest_ms:.0} ms at most.{marks}"))
 }
 
-fn waiting(run: &Run) -> String {
-    let mut html = String::from("<h2>How long do clients wait when a zone is lost?</h2>\n");
-    let Some(report) = run.failovers().filter(|report| !report.rounds.is_empty()) else {
-        return html + &text("This has not been measured.");
-    };
+fn waiting(run: &Run) -> Option<Html> {
+    let report = run.failovers().filter(|report| !report.rounds.is_empty())?;
     let (found, answer) = waiting_answer(run, report);
-    html += &verdict(found, &answer);
-    html.extend(unmeasured_losses(run).as_deref().map(text));
-    html += &text(&format!(
-        "The leader's zone was lost in {} rounds. The failover time is the longest gap between two acknowledgements to a client that writes continuously:",
-        report.rounds.len()
-    ));
     let row = |waits: &Waits| {
         let (median_ms, longest_ms) = waits.after.marks_ms();
         vec![
@@ -220,8 +221,15 @@ fn waiting(run: &Run) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = report.waits().iter().map(row).collect();
-    html += &table(&["fault", "median", "max", "targets for median and max"], &rows);
-    html
+    Some(html! {
+        (verdict(found, &answer))
+        @if let Some(why) = unmeasured_losses(run) { p { (why) } }
+        p {
+            "The leader's zone was lost in " (report.rounds.len()) " rounds. "
+            "The failover time is the longest gap between two acknowledgements to a client that writes continuously:"
+        }
+        (table(&["fault", "median", "max", "targets for median and max"], &rows))
+    })
 }
 
 /// How long a node needed after a crash, with the largest ledger that was measured.
@@ -237,11 +245,8 @@ fn after_a_crash(run: &Run) -> Option<String> {
     ))
 }
 
-fn returning(run: &Run) -> String {
-    let mut html = String::from("<h2>How long does a node need to recover?</h2>\n");
-    let Some(Figures::Recover(report)) = run.measured(Kind::Recover).map(|measured| &measured.figures) else {
-        return html + &text("This has not been measured.");
-    };
+fn returning(run: &Run) -> Option<Html> {
+    let Figures::Recover(report) = &run.measured(Kind::Recover)?.figures else { return None };
     let starts = report.sizes.iter().flat_map(|size| &size.starts);
     let rows: Vec<Vec<String>> = starts
         .map(|start| {
@@ -256,8 +261,7 @@ fn returning(run: &Run) -> String {
             vec![after.to_owned(), entries, format!("{:.2} s", start.serves_seconds)]
         })
         .collect();
-    html += &table(&["after", "payments in the ledger", "recovery time"], &rows);
-    html
+    Some(table(&["after", "payments in the ledger", "recovery time"], &rows))
 }
 
 fn lost_answer(run: &Run, report: &Failover) -> (Verdict, String) {
@@ -273,11 +277,7 @@ fn lost_answer(run: &Run, report: &Failover) -> (Verdict, String) {
     (if is_open { Verdict::Open } else { Verdict::of(lost == 0) }, said)
 }
 
-fn lost(run: &Run) -> String {
-    let mut html = String::from("<h2>Was anything lost?</h2>\n");
-    let Some(report) = run.failovers() else { return html + &text("This has not been measured.") };
-    let (found, answer) = lost_answer(run, report);
-    html += &verdict(found, &answer);
-    html.extend(unmeasured_losses(run).as_deref().map(text));
-    html
+fn lost(run: &Run) -> Option<Html> {
+    let (found, answer) = lost_answer(run, run.failovers()?);
+    Some(html! { (verdict(found, &answer)) @if let Some(why) = unmeasured_losses(run) { p { (why) } } })
 }

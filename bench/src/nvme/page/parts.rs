@@ -1,8 +1,6 @@
 //! The pieces that the page is put together from.
-//!
-//! Invariant: texts are escaped here, and nowhere else; whatever is called HTML has come from here.
 
-use tercet_program::html::escaped;
+use maud::{Html, html};
 
 use crate::plot::Plot;
 
@@ -18,31 +16,14 @@ fn is_number(text: &str) -> bool {
 }
 
 /// A table that can be moved sideways on a narrow screen. Numbers stand on the right.
-pub(in crate::nvme) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
-    let cell = |tag: &str, text: &str, number: bool| {
-        let class = if number { " class=\"num\"" } else { "" };
-        format!("<{tag}{class}>{}</{tag}>", escaped(text))
-    };
-    let head: String = header
-        .iter()
-        .enumerate()
-        .map(|(at, text)| {
-            cell("th", text, rows.iter().filter_map(|row| row.get(at)).any(|cell| is_number(cell)))
-        })
-        .collect();
-    let body: String = rows
-        .iter()
-        .map(|row| {
-            let cells: String = row.iter().map(|text| cell("td", text, is_number(text))).collect();
-            format!("<tr>{cells}</tr>\n")
-        })
-        .collect();
-    format!("<div class=\"wide\"><table>\n<tr>{head}</tr>\n{body}</table></div>\n")
-}
-
-/// A paragraph.
-pub(in crate::nvme) fn text(text: &str) -> String {
-    format!("<p>{}</p>\n", escaped(text))
+pub(in crate::nvme) fn table(header: &[&str], rows: &[Vec<String>]) -> Html {
+    let has_numbers = |at: usize| rows.iter().filter_map(|row| row.get(at)).any(|cell| is_number(cell));
+    html! {
+        div.wide { table {
+            tr { @for (at, name) in header.iter().enumerate() { th class=[has_numbers(at).then_some("num")] { (name) } } }
+            @for row in rows { tr { @for cell in row { td class=[is_number(cell).then_some("num")] { (cell) } } } }
+        } }
+    }
 }
 
 /// What a paragraph that stands out says.
@@ -62,54 +43,31 @@ impl Verdict {
 }
 
 /// A paragraph that stands out.
-pub(in crate::nvme) fn verdict(verdict: Verdict, text: &str) -> String {
-    let class = match verdict {
-        Verdict::Good => "verdict good",
-        Verdict::Bad => "verdict bad",
-        Verdict::Open => "verdict",
-    };
-    format!("<p class=\"{class}\">{}</p>\n", escaped(text))
+pub(in crate::nvme) fn verdict(verdict: Verdict, text: &str) -> Html {
+    html! { p.verdict.good[verdict == Verdict::Good].bad[verdict == Verdict::Bad] { (text) } }
 }
 
-/// A list.
-pub(in crate::nvme) fn list(items: &[String]) -> String {
-    let items: String = items.iter().map(|item| format!("<li>{}</li>\n", escaped(item))).collect();
-    format!("<ul>\n{items}</ul>\n")
+pub(in crate::nvme) fn list(items: &[impl AsRef<str>]) -> Html {
+    html! { ul { @for item in items { li { (item.as_ref()) } } } }
 }
 
-/// HTML that is shown when one asks for it.
-pub(in crate::nvme) fn details(summary: &str, html: &str) -> String {
-    format!("<details><summary>{}</summary>\n{html}</details>\n", escaped(summary))
+/// Content that is shown when one asks for it.
+pub(in crate::nvme) fn details(summary: &str, content: &Html) -> Html {
+    html! { details { summary { (summary) } (content) } }
 }
 
 /// A plot with its caption, and nothing if there are no points.
-pub(in crate::nvme) fn figure(plot: &Plot, caption: &str) -> String {
-    let Ok(svg) = plot.svg() else { return String::new() };
+pub(in crate::nvme) fn figure(plot: &Plot, caption: &str) -> Html {
+    let Ok(svg) = plot.svg() else { return Html::default() };
     // In a page it needs no name space, and the page names no address.
     let svg = svg.replace(" xmlns=\"http://www.w3.org/2000/svg\"", " role=\"img\"");
-    format!("<figure>{svg}<figcaption>{}</figcaption></figure>\n", escaped(caption))
+    html! { figure { (Html::from_already_escaped(svg)) figcaption { (caption) } } }
 }
 
-/// The first figure in some HTML.
-pub(in crate::nvme) fn first_figure(html: &str) -> Option<&str> {
-    html.get(html.find("<figure>")?..html.find("</figure>")? + "</figure>".len())
-}
-
-/// The one notice about all steps that were disturbed, and nothing if none was.
-pub(in crate::nvme) fn disturbances(steps: &[String]) -> String {
-    if steps.is_empty() {
-        return String::new();
-    }
-    format!(
-        "<div class=\"disturbed\"><p><b>Disturbed:</b> the machine can reach a higher throughput and a lower latency than these \
-         steps show. Repeat each with the command in its section.</p>\n{}</div>\n",
-        list(steps)
-    )
-}
-
-/// Figures beside each other, where the screen is wide enough.
-pub(in crate::nvme) fn beside(figures: &[String]) -> String {
-    format!("<div class=\"beside\">\n{}</div>\n", figures.concat())
+pub(in crate::nvme) fn first_figure(section: Html) -> Option<Html> {
+    let text = section.into_string();
+    let figure = text.get(text.find("<figure>")?..text.find("</figure>")? + "</figure>".len())?;
+    Some(Html::from_already_escaped(figure.to_owned()))
 }
 
 /// Microseconds as milliseconds, with as many digits as matter.
@@ -131,7 +89,8 @@ mod tests {
         let html = table(
             &["what", "ms"],
             &[vec!["<b>".into(), "1,200 ms".into()], vec!["4 clients".into(), String::new()]],
-        );
+        )
+        .into_string();
         assert!(html.contains("<td>&lt;b&gt;</td><td class=\"num\">1,200 ms</td>"));
         assert!(html.contains("<td>4 clients</td>"));
         assert!(html.contains("<th>what</th><th class=\"num\">ms</th>"));

@@ -1,6 +1,8 @@
 //! The parts of the page for those who want to know more: each kind of figures with its plots and tables.
 
-use super::parts::{beside, details, figure, ms, table, text};
+use maud::{Html, html};
+
+use super::parts::{details, figure, ms, table};
 use crate::failover::cluster::Fault;
 use crate::failover::report::Report as Failover;
 use crate::figures::{CaseFigures, Latency};
@@ -17,10 +19,14 @@ use crate::report::{Report, cpu_per_entry};
 const GAP_MS: f64 = 25.0;
 
 /// The section of a step.
-pub(super) fn of(run: &Run, kind: Kind, figures: &Figures) -> String {
+pub(super) fn of(run: &Run, kind: Kind, figures: &Figures) -> Html {
     match figures {
         Figures::Sweep(report) => sweep(report, run.asked.p99_ms),
-        Figures::Cluster(report) if kind == Kind::Growth => growth(report),
+        Figures::Cluster(report) if kind == Kind::Growth => html! {
+            (latency_table(&report.cases))
+            (errors(&report.cases))
+            @for case in &report.cases { (growth(case)) }
+        },
         Figures::Cluster(report) => cluster(report),
         Figures::Failover(report) => failover(report),
         Figures::Recover(report) => recover(report),
@@ -70,7 +76,7 @@ fn wide(number: u64) -> f64 {
     number as f64
 }
 
-fn latency_table(cases: &[CaseFigures]) -> String {
+fn latency_table(cases: &[CaseFigures]) -> Html {
     let rows: Vec<Vec<String>> = cases
         .iter()
         .map(|case| {
@@ -85,26 +91,26 @@ fn latency_table(cases: &[CaseFigures]) -> String {
 }
 
 /// What went wrong in these cases.
-fn errors(cases: &[CaseFigures]) -> String {
-    let failed = cases.iter().filter_map(|case| {
-        let error = case.first_error.as_ref()?;
-        Some(text(&format!(
-            "{}: {} requests failed, the first: {error}",
-            case.name,
-            grouped(wide(case.failed))
-        )))
-    });
-    failed.collect()
+fn errors(cases: &[CaseFigures]) -> Html {
+    html! {
+        @for case in cases {
+            @if let Some(error) = &case.first_error {
+                p { (case.name) ": " (grouped(wide(case.failed))) " requests failed, the first: " (error) }
+            }
+        }
+    }
 }
 
-fn sweep(report: &Report, p99_limit_ms: f64) -> String {
+fn sweep(report: &Report, p99_limit_ms: f64) -> Html {
     let plot = throughput_and_latency(report, p99_limit_ms);
-    figure(&plot, "Latency against throughput. The cluster is saturated where the curve turns up.")
-        + &errors(&report.cases)
-        + &details("The numbers of this plot", &latency_table(&report.cases))
+    html! {
+        (figure(&plot, "Latency against throughput. The cluster is saturated where the curve turns up."))
+        (errors(&report.cases))
+        (details("The numbers of this plot", &latency_table(&report.cases)))
+    }
 }
 
-fn cluster(report: &Report) -> String {
+fn cluster(report: &Report) -> Html {
     let series = report.cases.iter().take(4).map(|case| Series {
         name: case.name.clone(),
         points: [(2.0, case.latency.p50_us), (100.0, case.latency.p99_us), (1_000.0, case.latency.p999_us)]
@@ -117,67 +123,66 @@ fn cluster(report: &Report) -> String {
         shape: Shape::Lines,
         series: series.collect(),
     };
-    text("Closed loop: each client sends its next payment when the previous one is acknowledged.")
-        + &figure(&plot, "Latency by percentile, measured at p50, p99 and p99.9.")
-        + &errors(&report.cases)
-        + &details("The numbers of this plot", &latency_table(&report.cases))
-}
-
-fn growth(report: &Report) -> String {
-    let mut html = latency_table(&report.cases) + &errors(&report.cases);
-    for case in &report.cases {
-        let lines = |y: &'static str, points: Vec<(f64, f64)>| Plot {
-            x: Axis { name: "elapsed time, s", is_logarithmic: false },
-            y: Axis { name: y, is_logarithmic: false },
-            shape: Shape::Lines,
-            series: vec![Series { name: y.to_owned(), points }],
-        };
-        let second = |at: usize| float(at + 1);
-        // The last second is not a whole one.
-        let whole = case.seconds.len().saturating_sub(1);
-        let rates =
-            case.seconds.iter().take(whole).enumerate().map(|(at, one)| (second(at), wide(one.entries)));
-        let rates =
-            figure(&lines("payments/s", rates.collect()), "Throughput over the run. It should stay level.");
-        let memory = case.samples.iter().map(|sample| (sample.seconds, mebibytes(sample.resident_bytes)));
-        let memory = figure(&lines("memory, MiB", memory.collect()), "Highest resident memory of any node.");
-        let disk = case.samples.iter().map(|sample| (sample.seconds, mebibytes(sample.log_bytes)));
-        let disk = figure(
-            &lines("log size, MiB", disk.collect()),
-            "Size of the leader's log, in steps of whole segments.",
-        );
-        html += &beside(&[rates, memory, disk]);
-        let rows: Vec<Vec<String>> = case
-            .samples
-            .iter()
-            .map(|sample| {
-                vec![
-                    format!("{:.0}", sample.seconds),
-                    grouped(wide(sample.entries)),
-                    grouped(mebibytes(sample.resident_bytes)),
-                    grouped(mebibytes(sample.log_bytes)),
-                ]
-            })
-            .collect();
-        let seconds: Vec<Vec<String>> = case
-            .seconds
-            .iter()
-            .take(whole)
-            .enumerate()
-            .map(|(at, one)| {
-                vec![(at + 1).to_string(), grouped(wide(one.entries)), ms(one.p99_us), ms(one.max_us)]
-            })
-            .collect();
-        html += &details(
-            "The numbers of these plots",
-            &(table(&["second, warm-up included", "payments so far", "memory, MiB", "log, MiB"], &rows)
-                + &table(&["measured second", "payments", "p99", "max"], &seconds)),
-        );
+    html! {
+        p { "Closed loop: each client sends its next payment when the previous one is acknowledged." }
+        (figure(&plot, "Latency by percentile, measured at p50, p99 and p99.9."))
+        (errors(&report.cases))
+        (details("The numbers of this plot", &latency_table(&report.cases)))
     }
-    html
 }
 
-fn failover(report: &Failover) -> String {
+fn growth(case: &CaseFigures) -> Html {
+    let lines = |y: &'static str, points: Vec<(f64, f64)>| Plot {
+        x: Axis { name: "elapsed time, s", is_logarithmic: false },
+        y: Axis { name: y, is_logarithmic: false },
+        shape: Shape::Lines,
+        series: vec![Series { name: y.to_owned(), points }],
+    };
+    let second = |at: usize| float(at + 1);
+    // The last second is not a whole one.
+    let whole = case.seconds.len().saturating_sub(1);
+    let rates = case.seconds.iter().take(whole).enumerate().map(|(at, one)| (second(at), wide(one.entries)));
+    let rates =
+        figure(&lines("payments/s", rates.collect()), "Throughput over the run. It should stay level.");
+    let memory = case.samples.iter().map(|sample| (sample.seconds, mebibytes(sample.resident_bytes)));
+    let memory = figure(&lines("memory, MiB", memory.collect()), "Highest resident memory of any node.");
+    let disk = case.samples.iter().map(|sample| (sample.seconds, mebibytes(sample.log_bytes)));
+    let disk = figure(
+        &lines("log size, MiB", disk.collect()),
+        "Size of the leader's log, in steps of whole segments.",
+    );
+    let rows: Vec<Vec<String>> = case
+        .samples
+        .iter()
+        .map(|sample| {
+            vec![
+                format!("{:.0}", sample.seconds),
+                grouped(wide(sample.entries)),
+                grouped(mebibytes(sample.resident_bytes)),
+                grouped(mebibytes(sample.log_bytes)),
+            ]
+        })
+        .collect();
+    let seconds: Vec<Vec<String>> = case
+        .seconds
+        .iter()
+        .take(whole)
+        .enumerate()
+        .map(|(at, one)| {
+            vec![(at + 1).to_string(), grouped(wide(one.entries)), ms(one.p99_us), ms(one.max_us)]
+        })
+        .collect();
+    html! {
+        div.beside { (rates) (memory) (disk) }
+        details {
+            summary { "The numbers of these plots" }
+            (table(&["second, warm-up included", "payments so far", "memory, MiB", "log, MiB"], &rows))
+            (table(&["measured second", "payments", "p99", "max"], &seconds))
+        }
+    }
+}
+
+fn failover(report: &Failover) -> Html {
     let series =
         [(Fault::Kill, "processes killed"), (Fault::Blackhole, "network cut")].map(|(kind, name)| {
             let gaps =
@@ -213,15 +218,14 @@ fn failover(report: &Failover) -> String {
         .collect();
     let header =
         ["fault", "leader", "failover time", "election time", "payments acknowledged", "payments lost"];
-    text(&format!("The links between the zones had their declared latency; {}.", report.timing))
-        + &figure(
-            &plot,
-            "Histogram of failover times: the longest gap between two acknowledgements in each round.",
-        )
-        + &details("Each round", &table(&header, &rows))
+    html! {
+        p { "The links between the zones had their declared latency; " (report.timing) "." }
+        (figure(&plot, "Histogram of failover times: the longest gap between two acknowledgements in each round."))
+        (details("Each round", &table(&header, &rows)))
+    }
 }
 
-fn recover(report: &Recover) -> String {
+fn recover(report: &Recover) -> Html {
     let rows: Vec<Vec<String>> = report
         .sizes
         .iter()
@@ -241,13 +245,11 @@ fn recover(report: &Recover) -> String {
     let sizes = report.sizes.iter().map(|size| {
         let disk = size.disk;
         let [log, index, archive] = [disk.log_bytes, disk.index_bytes, disk.archive_bytes + disk.table_bytes].map(mebibytes);
-        text(&format!(
+        format!(
             "With {} payments a node holds a log of {log:.0} MiB, an index of {index:.0} MiB and an archive of {archive:.0} MiB.",
             grouped(wide(size.entries))
-        ))
+        )
     });
-    let plots = curves::plots(&report.ledgers());
-    let figures: Vec<String> = plots.iter().map(|(plot, caption)| figure(plot, caption)).collect();
     let (names, numbers) = curves::plotted(&report.ledgers());
     let header = [
         "restart after",
@@ -258,13 +260,15 @@ fn recover(report: &Recover) -> String {
         "CPU time",
         "peak memory",
     ];
-    table(&header, &rows)
-        + &sizes.collect::<String>()
-        + &beside(&figures)
-        + &details("The numbers of these plots", &table(&names, &numbers))
+    html! {
+        (table(&header, &rows))
+        @for size in sizes { p { (size) } }
+        div.beside { @for (plot, caption) in &curves::plots(&report.ledgers()) { (figure(plot, caption)) } }
+        (details("The numbers of these plots", &table(&names, &numbers)))
+    }
 }
 
-fn log(report: &Log) -> String {
+fn log(report: &Log) -> Html {
     let floor = |cell: &Cell| if cell.floor == "linked" { cell.linked } else { cell.merged };
     let mut sizes: Vec<usize> = report.cells.iter().map(|cell| cell.size_bytes).collect();
     sizes.dedup();
@@ -314,8 +318,9 @@ fn log(report: &Log) -> String {
         "p50",
         "p99",
     ];
-    text(
-        "The log is the part of a node that writes to the disk. Here it runs without the rest, beside the same writes without the log.",
-    ) + &figure(&plot, "Throughput of the log and of the bare disk, by queue depth.")
-        + &details("All record sizes and queue depths", &table(&header, &rows))
+    html! {
+        p { "The log is the part of a node that writes to the disk. Here it runs without the rest, beside the same writes without the log." }
+        (figure(&plot, "Throughput of the log and of the bare disk, by queue depth."))
+        (details("All record sizes and queue depths", &table(&header, &rows)))
+    }
 }

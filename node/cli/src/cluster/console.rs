@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn reports_have_the_colours_of_the_console() {
-        let page = tercet_program::html::page("", "", "");
+        let page = tercet_program::html::page("", "", &Default::default());
         let colours = page.split([';', '}']).filter(|part| part.starts_with("--"));
         assert!(colours.clone().count() > 8);
         for colour in colours {
