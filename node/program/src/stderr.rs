@@ -7,6 +7,8 @@
 //! Invariants: a node never waits for standard error; the bytes in the queue are bounded; only the last message of a process waits
 //! for space, and not longer than [`LAST_WORDS`]; commands that run no node write directly, in order with their progress bars.
 //!
+//! `tracing-appender` would bound the queue by lines and not by bytes, and would not mark the place of a loss in the output.
+//!
 //! After [`write_json`], every line is an object (`json`).
 
 mod json;

@@ -2,6 +2,8 @@
 //!
 //! Invariants: a spelling has the same meaning everywhere, and `m` is minutes; a whole number is taken exactly; a result can be added to
 //! an `Instant`. Which lengths make sense is for the caller to say.
+//!
+//! `humantime` would take `3M` for months, and `1y` for a year of its own length. jiff would refuse `.5s`, `1e3ms` and `1.5d`.
 
 use std::time::Duration;
 

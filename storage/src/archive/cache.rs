@@ -1,6 +1,8 @@
 //! A small cache that drops what was used longest ago.
 //!
 //! Invariant: it holds at most its number of items, and more than its limit of bytes only if it holds one item.
+//!
+//! `lru` counts only items, and `quick_cache` only their weight.
 
 use std::collections::VecDeque;
 

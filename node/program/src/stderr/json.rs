@@ -2,6 +2,8 @@
 //!
 //! Invariants: a line is one object with `timestamp`, `level`, `target`, `message` and `fields`; it is never cut, because the queue
 //! takes it whole.
+//!
+//! The JSON format of `tracing-subscriber` cannot put `message` beside `fields`, and has no limit on a line's length.
 
 use std::fmt;
 

@@ -2,6 +2,9 @@
 //!
 //! Invariants: memory is bounded by one record; an object is returned only if what follows it on its line is in order, so a misplaced brace
 //! never makes an entry of a part of one; nothing is read behind the end of a line before its last record is returned.
+//!
+//! serde_json's `StreamDeserializer` would take an array as one value, has no limit on a value's size, and reads on into the next line
+//! when one is cut short.
 
 use std::io::{self, BufRead};
 

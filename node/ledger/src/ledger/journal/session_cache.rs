@@ -1,6 +1,8 @@
 //! Keeps the closed sessions of a group that were read lately. A stored one can take megabytes, and is fetched in one piece.
 //!
 //! Invariants: a closed session never changes, so no outcome depends on this; its memory is bounded.
+//!
+//! The bound is on both records and their positions. `lru` counts only items, and `quick_cache` only their weight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
