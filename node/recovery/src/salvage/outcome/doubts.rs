@@ -23,8 +23,8 @@ const OTHER_POSITIONS: &str =
     "its session holds other payments now, so the instructions differ from those that were sent";
 
 /// A session is prepared only once, so no command instructs a difference afterwards.
-const PREPARED_OTHERWISE: &str = "If `settle prepare --sent` has instructed the difference to the present positions, transfer nothing more. \
-     Otherwise no command does: have the central bank correct its transfers to those positions. Then leave it out";
+const PREPARED_OTHERWISE: &str = "If `tercet settle prepare --sent` has instructed the difference to the present positions, transfer nothing \
+     more. Otherwise no command does: have the central bank correct its transfers to those positions. Then leave it out";
 
 /// A POST's own references, with its hold's in place of those that it lacks.
 pub(super) fn inherit(own: Option<&v1::References>, hold: Option<&v1::References>) -> Option<v1::References> {
