@@ -129,6 +129,14 @@ impl Oracle {
             format!("unpaid: {label} gives back what its receiver has not paid")
         })?;
         demand(!(is_repetition && is_accepted), || format!("once: {label} repeats a name, and is accepted"))?;
+        // Whoever releases a pending transaction pays it, so nobody may be asked about a UETR that is paid.
+        let repeats_paid_uetr = matches!(event, Event::Row | Event::Pacs008 | Event::Pacs009)
+            && sequence.has_uetr
+            && self.paid > 0
+            && self.open_hold().is_none();
+        demand(!(repeats_paid_uetr && it.is_timely && *answer == Answer::Pending), || {
+            format!("once: {label} repeats a UETR that is paid, and is left to an operator")
+        })?;
         let is_due = is_possible && !is_repetition && it.is_timely && !is_unclear;
         demand(!is_due || is_accepted, || {
             format!("true: {label} is a true first instruction, and is {answer:?}")
