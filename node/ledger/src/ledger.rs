@@ -422,7 +422,11 @@ impl Ledger {
         // After a takeover no append waits for the lost zones, so no budget is spent on working without them.
         let spends = class == Class::Geo && !self.catalog.is_alone();
         let admit = |journal: &Journal, effects: &Effects, new: u64| {
-            if spends && new > 0 { regime.admit(log_index, effects.cost(journal, new)) } else { Ok(()) }
+            if spends && new > 0 {
+                regime.admit(log_index, |cost| effects.charge(journal, new, cost))
+            } else {
+                Ok(())
+            }
         };
         journal.balances.begin(log_index, shown_from, journal.days.dates());
         let others = self.accounts - journal.account_count();

@@ -104,9 +104,12 @@ impl RegimeState {
         }
     }
 
-    /// Counts entries of class `geo` that are about to be appended, or refuses them if the budget does not allow their cost.
-    pub(crate) fn admit(&mut self, log_index: u64, cost: Cost) -> Result<(), Refusal> {
+    /// Counts entries of class `geo` that are about to be appended, or refuses them if the budget does not allow their cost. `charge` adds
+    /// that cost to a sum, so that the requests of one proposal need no sums of their own.
+    pub(crate) fn admit(&mut self, log_index: u64, charge: impl Fn(&mut Cost)) -> Result<(), Refusal> {
         if let Some(degraded) = &mut self.degraded {
+            let mut cost = Cost::default();
+            charge(&mut cost);
             if degraded.exhausted.is_none() {
                 degraded.exhausted = degraded.end();
                 self.dirty = true;
@@ -126,8 +129,8 @@ impl RegimeState {
             "entry {log_index} waits for the remote site after entry {newest}"
         );
         match self.waiting.back_mut() {
-            Some((index, waiting)) if *index == log_index => waiting.add(&cost),
-            _ => self.waiting.push_back((log_index, cost)),
+            Some((index, waiting)) if *index == log_index => charge(waiting),
+            _ => charge(&mut self.waiting.push_back_mut((log_index, Cost::default())).1),
         }
         Ok(())
     }

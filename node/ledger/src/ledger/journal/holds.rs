@@ -74,7 +74,7 @@ pub(crate) struct Holds {
     open: BTreeMap<u64, Hold>,
     expiring: BTreeSet<(BusinessDate, u64)>,
     lines: usize,
-    /// Those that have changed since the last checkpoint began.
+    /// The blocks that have changed since the last checkpoint began, by their first sequence numbers.
     changed: BTreeSet<u64>,
     /// The blocks that the present checkpoint still has to take, by their first sequence numbers, and those that have changed before it
     /// came to them, as they were.
@@ -102,7 +102,7 @@ impl Holds {
         if let Some(first_seq) = self.frozen.take(&(seq & !BLOCK_MASK)) {
             self.saved.push(self.block(first_seq));
         }
-        self.changed.insert(seq);
+        self.changed.insert(seq & !BLOCK_MASK);
         if let Some(hold) = &hold {
             self.lines += hold.lines.len();
             self.expiring.extend(hold.expires_on.map(|expires_on| (expires_on, seq)));
@@ -154,7 +154,7 @@ impl Holds {
     /// Begins a checkpoint: [`Holds::take_frozen`] returns the blocks that have changed since the last one, as they are now.
     pub(crate) fn freeze(&mut self) {
         assert!(self.frozen.is_empty() && self.saved.is_empty(), "a checkpoint was not taken to its end");
-        self.frozen = std::mem::take(&mut self.changed).into_iter().map(|seq| seq & !BLOCK_MASK).collect();
+        self.frozen = std::mem::take(&mut self.changed);
     }
 
     /// Blocks with up to `count` holds of the checkpoint that has begun. None: it has all of them.

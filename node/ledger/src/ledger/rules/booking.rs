@@ -7,8 +7,6 @@
 
 mod explain;
 
-use std::collections::BTreeMap;
-
 use smallvec::SmallVec;
 use tercet_proto::canonical::{BodyView, BusinessDate, EntryView, Refused};
 use tercet_proto::reason::Reason;
@@ -122,15 +120,14 @@ impl Effects {
         }
     }
 
-    /// What the postings cost a budget, for `entries` entries.
-    pub(crate) fn cost(&self, journal: &Journal, entries: u64) -> Cost {
-        let mut amounts: BTreeMap<[u8; 3], u128> = BTreeMap::new();
+    /// Adds what the postings cost a budget, for `entries` entries.
+    pub(crate) fn charge(&self, journal: &Journal, entries: u64, cost: &mut Cost) {
+        cost.entries = cost.entries.saturating_add(entries);
         for line in self.posted.iter().chain(&self.settled).filter(|line| line.is_debit) {
             let currency = journal.currencies()[usize::from(line.currency)].code;
-            let sum = amounts.entry(currency).or_default();
+            let sum = cost.amounts.entry(currency).or_default();
             *sum = sum.saturating_add(u128::from(line.amount));
         }
-        Cost { entries, amounts }
     }
 
     /// Counts an entry that is recorded as refused.
