@@ -1,11 +1,12 @@
 """The city has gone on without the remote site, so the premises of the takeover are false.
 
 Clearing goes on in the name of those who confirmed, until a fenced node shows the truth. Then the encrypted logs are read from the fenced
-nodes, by the present access table, and the payment is back.
+nodes, by the present access table, and the payment is back. Salvage says that a standby has used the number of a lost file.
 """
 
 import json
 import os
+import shutil
 
 import pytest
 from kit import ALONE, CITY, DAY, REMOTE_LINES, Cluster, eventually, expect_refusal, run_tercet, wait_for
@@ -75,9 +76,12 @@ def trial(dir):
         apply(cluster["a1"], dir, TABLE)
         cluster.wait_for_first_access_table()
         house.append(pay(A, B, 100))
+        house.tercet("deliver", "--out", "out")
+        shutil.copytree(house.dir / "out", house.dir / "standby")
         cluster.cut_lines(True)
         cluster["a1"].insist("policy", "set", "--geo", "adaptive", "--site-lost", "west")
         house.append(pay(A, B, 20, key=SECRET))
+        house.tercet("deliver", "--out", "out", "--class", "city")
         cluster.kill(*CITY)
 
         planned = run(cluster, "svc/ops", 6)
@@ -86,6 +90,7 @@ def trial(dir):
         run_tercet(*confirm["command"].split()[1:], timeout=60)
         house.node = remote
         house.tercet("import", "rows.csv")
+        house.tercet("deliver", "--out", "standby", "--class", "city", "--without-originals")
         assert "STATED by svc/ops, not proven" in remote.refuses("recovery", "status")
         apply(remote, dir, TABLE + '[[denied]]\nwho = "svc/stolen"\n')
 
@@ -101,6 +106,8 @@ def trial(dir):
         assert_handed_out_encrypted(remote.client)
         assert house.balances()[B] == 200
 
+        assert "has given their numbers to other files" in run(cluster, "svc/trial", 6).stderr
+        remote.says("salvage", "--from-nodes", "--book", "--leave", "j:deliver-plan-2", "--reason", "the banks compare")
         (history,) = json.loads(run(cluster, "svc/trial", 6).stdout)["histories"]
         assert history["proven"] and house.balances()[B] == 220, history
         house.close(1)

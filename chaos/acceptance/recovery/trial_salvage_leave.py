@@ -103,6 +103,10 @@ def trial(dir):
 
         assert "live, test" in house.book(*leave(file), code=2)
         house.kill_at_first_tombstone(*leave("bulk:wrong-*", "again:wrong-*", "forgot:wrong-1", f"test={file}"))
+        # This is the report of a salvage that has read the history before that --leave.
+        history = house.node.client.admin("GetRecovery").histories[0].id
+        stale = {"id": history, "newest_id": history, "report": {"gaps": ["a1 is missing"]}, "decisions_read": 0}
+        assert "another salvage" in expect_refusal(lambda: house.node.client.admin("RecordSalvage", **stale), "TAKEOVER_REFUSED").details
         asked = house.asked()
         (resent,) = (stored for stored in house.node.client.read("test") if stored.entry.kind == PAYMENT)
         again = ["again:wrong-1", "forgot:wrong-1", *(name for name in asked if name.startswith("test:"))]

@@ -42,6 +42,7 @@ use self::declared::banks;
 use self::folder::Folder;
 pub use self::order::Order;
 use self::outbox::Outbox as _;
+pub use self::plan::delivers_entries;
 use self::plan::{MAX_NUMBER, Terms};
 use self::plans::Plans;
 use self::run::Run;

@@ -244,15 +244,49 @@ fn add_report(history: &mut AbandonedHistory, report: SalvageReport, proposed: S
     state
 }
 
+/// The checksum by which a salvage says which decisions about a history it has read.
+#[must_use]
+pub fn decisions_checksum(history: &AbandonedHistory) -> u32 {
+    let decisions = history.salvage.iter().flat_map(|report| &report.left);
+    crc32fast::hash(&Vec::from_iter(decisions.flat_map(prost::Message::encode_to_vec)))
+}
+
+/// Whether a report would replace a decision that its salvage has not read. `read` is the [`decisions_checksum`] of what it has.
+#[must_use]
+pub fn drops_unread_decision(history: &AbandonedHistory, report: &SalvageReport, read: u32) -> bool {
+    let mut decisions = history.salvage.iter().flat_map(|recorded| &recorded.left);
+    read != decisions_checksum(history) && decisions.any(|left| !report.left.contains(left))
+}
+
 #[cfg(test)]
 mod tests {
-    use tercet_proto::v1::salvage_report::Evidence;
+    use tercet_proto::v1::salvage_report::{Evidence, Left};
 
     use super::*;
 
     fn end(node_id: u64, index: u64) -> OldEnd {
         let groups = vec![old_end::Record { term: 1, index, digest: vec![1].into() }];
         OldEnd { node_id, node: format!("n{node_id}"), epoch: 1, groups, ..Default::default() }
+    }
+
+    #[test]
+    fn a_report_drops_only_the_decisions_that_its_salvage_has_read() {
+        let report = |names: &[&str]| {
+            let left = names.iter().map(|name| Left { entries: vec![(*name).to_owned()], ..Left::default() });
+            SalvageReport { left: left.collect(), ..SalvageReport::default() }
+        };
+        let history = |names| AbandonedHistory { salvage: Some(report(names)), ..Default::default() };
+        for (read, recorded, reported, is_refused) in [
+            (&[][..], &["a"][..], &[][..], true),
+            (&["a"], &["a", "b"], &["a", "c"], true),
+            (&["a"], &["b"], &["a"], true),
+            (&[], &["a"], &["a", "b"], false),
+            (&["a"], &["a"], &[], false),
+        ] {
+            let checksum = decisions_checksum(&history(read));
+            let drops = drops_unread_decision(&history(recorded), &report(reported), checksum);
+            assert_eq!(drops, is_refused, "{read:?} {recorded:?} {reported:?}");
+        }
     }
 
     fn fenced(end: OldEnd) -> AbandonedHistory {

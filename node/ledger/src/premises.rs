@@ -55,12 +55,26 @@ pub fn confirmed(history: &AbandonedHistory) -> Option<Confirmed> {
     }
     let record = Record::decode(&history.takeover).ok()?;
     let by = TakeoverRequest::decode(record.confirmed_by.as_slice()).ok()?.confirmers;
+    (keeps_every_receipt(&record) && !by.is_empty()).then_some(Confirmed { record, by })
+}
+
+/// Whether the survivors have every receipt of class `geo`, as far as they can know.
+fn keeps_every_receipt(record: &Record) -> bool {
     let has_every_receipt = |Start { contact, .. }: &Start| {
         contact.is_vouched() && contact.degrade_after_ms == 0 && contact.degraded_since == 0
     };
-    let is_whole =
-        record.left_out.is_empty() && record.losses.is_empty() && record.groups.iter().all(has_every_receipt);
-    (is_whole && !by.is_empty()).then_some(Confirmed { record, by })
+    record.left_out.is_empty() && record.losses.is_empty() && record.groups.iter().all(has_every_receipt)
+}
+
+/// The epoch that followed a history, if that takeover may have lost answers of class `geo`: the city may have gone on alone, nobody has
+/// read its logs to the end, or a survivor cannot vouch for its directory.
+#[must_use]
+pub fn lossy_epoch(history: &AbandonedHistory) -> Option<u64> {
+    let record = Record::decode(&history.takeover).ok()?;
+    let is_lossy = history.state() == State::WrittenOff
+        || history.ends.iter().any(|end| end.tail() != Tail::Unanswered)
+        || !keeps_every_receipt(&record);
+    is_lossy.then(|| record.number())
 }
 
 /// Whether the log that a takeover has carried on shows that this group answered nothing without the remote site. `first` is the
@@ -137,6 +151,25 @@ mod tests {
             change(&mut record, &mut history);
             history.takeover = record.encode().into();
             assert_eq!(confirmed(&history).is_some(), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_takeover_is_lossy_for_good_if_anything_speaks_for_lost_answers() {
+        type Change = fn(&mut Record, &mut AbandonedHistory);
+        let rows: [(&str, Change, bool); 6] = [
+            ("nothing speaks for it", |_, history| history.ends.push(end(Tail::Unanswered)), false),
+            ("it is salvaged", |_, history| history.set_state(State::Salvaged), false),
+            ("it is written off", |_, history| history.set_state(State::WrittenOff), true),
+            ("the city went on alone", |_, history| history.ends.push(end(Tail::Answered)), true),
+            ("an old log is not understood", |_, history| history.ends.push(end(Tail::Unread)), true),
+            ("a survivor was restarted", |record, _| record.groups[1].contact.quorum_us = 0, true),
+        ];
+        for (what, change, expected) in rows {
+            let (mut record, mut history) = (record(), AbandonedHistory::default());
+            change(&mut record, &mut history);
+            history.takeover = record.encode().into();
+            assert_eq!(lossy_epoch(&history), expected.then_some(2), "{what}");
         }
     }
 }

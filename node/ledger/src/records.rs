@@ -109,6 +109,12 @@ pub fn delivery_key(plan: u64, end: &str) -> String {
     format!("{DELIVERY}{plan}{end}")
 }
 
+/// Whether a key is that of a delivery's plan itself.
+#[must_use]
+pub fn is_plan_key(key: &str) -> bool {
+    key.strip_prefix(DELIVERY).is_some_and(is_number)
+}
+
 /// Whether a key is one of those in which deliverers keep their progress.
 #[must_use]
 pub fn is_delivery_key(key: &str) -> bool {

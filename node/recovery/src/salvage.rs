@@ -12,6 +12,7 @@
 //! | `present` | looks the lost entries up in the cluster |
 //! | `outcome` | compares what the two histories have made of an entry (pure) |
 //! | `sent` | finds what was settled, sealed, delivered or shown without a receipt (pure) |
+//! | `deliveries` | finds the lost deliveries whose numbers were used again |
 //! | `restrictions` | finds what a lost freeze or limit would have refused (pure) |
 //! | `survey` | judges all lost entries, request by request |
 //! | `list` | reports the entries, and books none |
@@ -29,6 +30,7 @@ mod changes;
 mod close;
 mod coverage;
 mod decide;
+mod deliveries;
 mod forks;
 mod leave;
 mod list;

@@ -160,6 +160,8 @@ pub struct Replica {
     pub search: search::Indexes,
     /// By node: where the logs of fenced nodes end, as each has said last. This node is among them if it is fenced.
     pub(crate) fenced_ends: parking_lot::Mutex<BTreeMap<u64, tercet_proto::v1::OldEnd>>,
+    /// Held from the comparison of a salvage's report with its history until the report is recorded.
+    pub recording_salvage: tokio::sync::Mutex<()>,
     copies: copy::Copies,
     probes: probes::Probes,
     hold_timers: hold_timeouts::HoldTimers,
@@ -232,6 +234,7 @@ impl Replica {
             damaged: crate::raft::runtime::watch::Sender::new(0),
             days: Arc::default(),
             search: search::Indexes::default(),
+            recording_salvage: tokio::sync::Mutex::default(),
             fenced_ends: parking_lot::Mutex::default(),
             copies: copy::Copies::default(),
             probes: probes::Probes::default(),

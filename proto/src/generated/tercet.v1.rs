@@ -876,6 +876,9 @@ pub mod journal {
         /// As in TopologyInfo, but from the node that answers this read. Import and delivery wait while it is set.
         #[prost(string, tag = "4")]
         pub open_recovery: ::prost::alloc::string::String,
+        /// The newest epoch whose takeover may have lost answers of class geo. 0: none.
+        #[prost(uint64, tag = "5")]
+        pub lossy_epoch: u64,
     }
 }
 /// Totals of one account in one currency, in minor units; 128-bit decimal strings.
@@ -5794,6 +5797,10 @@ pub struct RecordSalvageRequest {
     /// As in WriteOffHistoryRequest.
     #[prost(string, tag = "4")]
     pub operator: ::prost::alloc::string::String,
+    /// The CRC-32 of the history's decisions as the salvage has last read them: of each encoded Left, in their order. If the history has
+    /// others by now, a report that lacks one of them is refused. Absent: they are not compared.
+    #[prost(uint32, optional, tag = "5")]
+    pub decisions_read: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WriteOffHistoryRequest {

@@ -4,7 +4,7 @@
 //! that has failed. What is left to do is read from the journal.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::TryStreamExt;
@@ -31,6 +31,9 @@ use crate::sim::house::opening::{HOUSE, declare, entry, rule, wide_cap};
 use crate::sim::house::typed;
 use crate::sim::transfer::Bank;
 
+/// The folder with a copy of the outbox in the remote site.
+const STANDBY: &str = "standby";
+
 /// The steps of a settlement, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
@@ -53,6 +56,10 @@ pub(super) struct Clearing {
     collected_from: Option<u32>,
     /// Whether there was a disaster since the banks were asked for their last files.
     must_ask: bool,
+    /// Whether the outbox in use has never seen a delivery, so that somebody has to say where it begins.
+    is_outbox_new: bool,
+    /// Whether salvage has said that numbers of files were used twice, and the banks have not compared their credits yet.
+    must_compare: bool,
     gateways: BTreeMap<Bank, Gateway>,
     central_bank: CentralBank,
     failed_pay_in: Option<Transfer>,
@@ -71,6 +78,19 @@ impl Clearing {
     fn credits(&self) -> Vec<Credit> {
         self.gateways.values().flat_map(Gateway::credits).cloned().collect()
     }
+}
+
+fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::create_dir(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            copy_folder(&entry.path(), &to.join(entry.file_name()))?;
+        } else {
+            std::fs::copy(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
 }
 
 impl Recovery<'_> {
@@ -148,10 +168,29 @@ impl Recovery<'_> {
         self.clearing.is_cut_off = false;
         self.clearing.must_ask = true;
         self.notes.forget_steps();
-        if self.rng.random() {
+        if self.rng.random_ratio(2, 3) {
             self.clearing.outbox += 1;
             self.count("outboxes lost");
+            self.clearing.is_outbox_new = std::fs::rename(self.folder.join(STANDBY), self.outbox()).is_err();
+            if !self.clearing.is_outbox_new {
+                self.count("standby outboxes");
+            }
         }
+    }
+
+    /// The remote site is cut off. It may have a copy of the outbox as that is now.
+    pub(super) async fn keep_standby(&mut self) -> Result<(), Unmet> {
+        let standby = self.folder.join(STANDBY);
+        if standby.exists() || self.rng.random_ratio(1, 3) || Box::pin(self.deliver()).await?.is_some() {
+            return Ok(());
+        }
+        copy_folder(&self.outbox(), &standby).map_err(blocked("copying the outbox"))
+    }
+
+    /// Salvage has said that numbers of files were used twice.
+    pub(super) fn have_credits_compared(&mut self) {
+        self.count("numbers used twice");
+        (self.clearing.must_ask, self.clearing.must_compare) = (true, true);
     }
 
     /// Delivers, and lets the banks collect in three of four cases. Returns why not everything is delivered, if that is so.
@@ -162,11 +201,13 @@ impl Recovery<'_> {
             journal: JOURNAL.into(),
             out: self.outbox(),
             without_originals: true,
-            begins: true,
+            begins: !self.clearing.must_ask,
             includes_city: is_alone || self.clearing.is_cut_off && self.script.class == DurabilityClass::City,
             ..Default::default()
         };
-        if self.clearing.must_ask {
+        // A careless operator lets the timer run, and asks the banks only if that fails.
+        let Clearing { must_ask, is_outbox_new, must_compare, .. } = self.clearing;
+        if must_ask && (!self.script.is_careless || is_outbox_new || must_compare) {
             order.last_files = self.clearing.ask_for_last_files();
         }
         let context = Context { journals: &connection, host: &connection };
@@ -181,6 +222,10 @@ impl Recovery<'_> {
             }
         };
         self.clearing.must_ask &= ended.is_err();
+        self.clearing.is_outbox_new &= ended.is_err();
+        if ended.is_ok() && std::mem::take(&mut self.clearing.must_compare) {
+            self.promises.compare_credits();
+        }
         self.note(format_args!("a delivery ends with {:?}", ended.as_ref().map_err(|it| &it.message)));
         if self.rng.random_ratio(3, 4) {
             self.collect()?;
@@ -199,6 +244,11 @@ impl Recovery<'_> {
                 self.clearing.outbox += 1;
                 (order.out, order.last_files) = (self.outbox(), self.clearing.ask_for_last_files());
             }
+            return Ok(true);
+        }
+        if message.contains("--last-file BANK=N") && order.last_files.is_empty() {
+            self.count("last files demanded");
+            order.last_files = self.clearing.ask_for_last_files();
             return Ok(true);
         }
         if message.contains("let the banks collect them") {
@@ -334,7 +384,7 @@ impl Recovery<'_> {
     }
 
     /// The central bank executes the instructions in a folder, each once. The first pay-in of a run may fail.
-    fn instruct_central_bank(&mut self, session: u32, folder: &std::path::Path) -> Result<(), Unmet> {
+    fn instruct_central_bank(&mut self, session: u32, folder: &Path) -> Result<(), Unmet> {
         let taken = self.taken(session);
         let is_first = !taken.exists();
         for (name, path) in files_in(folder).into_iter().filter(|(name, _)| !taken.join(name).exists()) {

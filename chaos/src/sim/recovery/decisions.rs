@@ -19,6 +19,7 @@ use tercet_recovery::salvage::{Order, Selection};
 use super::banks::{Channel, JOURNAL};
 use super::clearing::Step;
 use super::clients::PATIENT;
+use super::script::Mishap;
 use super::{Recovery, blocked};
 use crate::sim::cluster::Unmet;
 use crate::sim::house::opening::{entry, postings};
@@ -44,11 +45,12 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    pub(super) fn read_line(&mut self, text: &str) {
-        let line: Value = serde_json::from_str(text).unwrap_or_default();
+    pub(super) fn read_line(&mut self, text: &str) -> serde_json::Result<()> {
+        let line: Value = serde_json::from_str(text)?;
         let [journal, key] =
             [&line["salvage"]["journal"], &line["entry"]["key"]].map(|it| it.as_str().unwrap_or_default());
         self.lines.insert(format!("{journal}:{key}"), line);
+        Ok(())
     }
 
     /// A disaster may have lost the steps that were taken by hand.
@@ -172,6 +174,11 @@ impl Recovery<'_> {
                 self.count("steps repeated by hand");
                 return Box::pin(self.settle(session, step, true)).await;
             }
+        } else if why.contains("has given their numbers to other files") {
+            if self.script.mishap != Mishap::CityGoesOnAlone {
+                return Err(format!("question: only a false statement explains {name}: {why}"));
+            }
+            self.have_credits_compared();
         } else if let Some(payment) = self.payment_behind(name).await {
             self.promises.decide(payment);
             let is_in_force = self.in_force().await?.iter().any(|(paid, _)| *paid == payment);

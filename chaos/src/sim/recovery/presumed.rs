@@ -58,6 +58,7 @@ impl Recovery<'_> {
         self.trade(1, Geo).await;
         self.pay(NETTED, Geo, PATIENT).await;
         self.work(2).await?;
+        self.keep_standby().await?;
         self.back_up()?;
         sleep(SETTLED).await;
         self.pay_and_enquire(JOURNALS[0], PATIENT).await;

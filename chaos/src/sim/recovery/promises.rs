@@ -67,6 +67,8 @@ pub(super) struct Promises {
     pub(super) payments: Vec<Payment>,
     /// Whether the house works on an operator's statement that is false. Answers may change then, and a later salvage has to name them.
     pub(super) is_misled: bool,
+    /// The credits of so many payments are corrected by hand, because salvage has told the operator to have them compared.
+    compared: usize,
 }
 
 impl Promises {
@@ -118,6 +120,10 @@ impl Promises {
         self.payments[payment].is_decided = true;
     }
 
+    pub(super) const fn compare_credits(&mut self) {
+        self.compared = self.payments.len();
+    }
+
     pub(super) fn withdraw(&mut self, payment: usize) {
         self.payments[payment].is_withdrawn = true;
         self.decide(payment);
@@ -150,7 +156,7 @@ impl Promises {
             };
             let (paid, given_back) = (credited(transfer.to), credited(transfer.from));
             let due = usize::from(in_force.contains(&number));
-            if paid != due + given_back {
+            if paid != due + given_back && number >= self.compared {
                 return Err(format!(
                     "delivery: payment {number} is in force {due} times, credited {paid} times, and given back {given_back} times"
                 ));

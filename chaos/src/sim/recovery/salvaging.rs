@@ -43,7 +43,9 @@ impl Output for Terminal<'_> {
                 }
             }
             Event::Decided => self.notes.keep_only(self.unknown),
-            Event::Booked(tally) => tally.lines.iter().for_each(|line| self.notes.read_line(line)),
+            Event::Booked(tally) => {
+                tally.lines.iter().try_for_each(|line| self.notes.read_line(line)).map_err(Error::other)?;
+            }
             Event::Reported { history, report, .. } => {
                 let (id, state) = (&history.stored.id, history.stored.state());
                 self.trace.event(format_args!("recovery: {id} is {state:?}: {report:?}"));

@@ -182,6 +182,7 @@ impl Recovery<'_> {
         }
         self.lead_at(if mishap == Mishap::LeaderSurvives { A1 } else { A2 }).await;
         self.trade(1, Geo).await;
+        self.keep_standby().await?;
         // A city that runs again would time the hold out.
         let post =
             if matches!(mishap, Mishap::CityRunsAgain(_)) { None } else { Some(self.reserve().await?) };
@@ -201,8 +202,11 @@ impl Recovery<'_> {
         // Later, the leader refuses class `geo` at once.
         if self.script.instructs {
             self.pay(NETTED, Geo, Duration::from_millis(100)).await;
-        } else {
+        } else if self.rng.random() {
             self.pay_urgently().await?;
+        } else {
+            // No delivery or settlement of this journal makes salvage ask about it.
+            self.pay_and_enquire(JOURNALS[0], Duration::from_millis(100)).await;
         }
         if let Some(post) = post {
             self.pay_with(JOURNALS[0], post, City, PATIENT).await;

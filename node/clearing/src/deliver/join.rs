@@ -68,7 +68,7 @@ impl Run<'_> {
         }
         // If it has followed plans, they are lost.
         if outbox.last_plan()? > 0
-            || seq == 0 && outbox.is_first()
+            || seq == 0 && outbox.is_first() && plans.facts.lossy_epoch == 0
             || is_confirmed(self.order, self.journal, seq, outbox.is_copy())
         {
             return Ok(());

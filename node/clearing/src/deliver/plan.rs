@@ -82,6 +82,12 @@ struct Stored {
     parts: usize,
 }
 
+/// Whether the payload of a plan's NOTE is that of a batch of entries, and not an answer to what the banks have said.
+#[must_use]
+pub fn delivers_entries(payload: &[u8]) -> bool {
+    serde_json::from_slice::<Stored>(payload).is_ok_and(|plan| matches!(plan.step, Step::Entries { .. }))
+}
+
 impl Plan {
     fn new(before: &Progress, step: Step, after: Progress, added: BTreeMap<String, u64>) -> Self {
         Self { follows: before.id(), step, after, added, is_city: false, epoch: 0, is_adopted: false }

@@ -100,11 +100,12 @@ impl Plans<'_> {
     }
 
     /// Whether a takeover or a restore may have lost plans that followed this one, and whose files the banks have. In a journal of class
-    /// city, the first plan with `--class city` may be among them.
+    /// city, the first plan with `--class city` may be among them, and in any journal if the city has gone on alone.
     pub(super) fn may_lack_plans_after(&self, latest: &Recorded) -> bool {
         let is_city = latest.plan.is_city || self.journal.default_class() == DurabilityClass::City;
         self.facts.restored_seq.is_some_and(|kept| latest.stored.seq <= kept)
             || is_city && latest.plan.epoch != self.facts.epoch
+            || latest.plan.epoch < self.facts.lossy_epoch
     }
 
     async fn class(&self) -> Result<DurabilityClass, ClientError> {

@@ -11,7 +11,7 @@ mod named;
 use std::collections::{BTreeSet, HashSet};
 
 use tercet_datadir::salvage::Evidence;
-use tercet_ledger::old_ends::{End as _, is_salvaged};
+use tercet_ledger::old_ends::{End as _, decisions_checksum, is_salvaged};
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_proto::v1::old_end::State as EndState;
@@ -21,11 +21,12 @@ use super::book::{Missing, book, missing};
 use super::changes::{Change, lost_changes, names_change};
 use super::coverage::Coverage;
 use super::decide::{Decisions, transaction_named, was_passed_over};
+use super::deliveries::is_plan;
 use super::leave::{Flags, Lost, is_same_decision, spare};
 use super::order::Order;
 use super::output::{Event, Output};
 use super::sources::{Replayed, left_in_old_logs, left_out, lost_records};
-use super::survey::lost_entries;
+use super::survey::entries_and_plans;
 use super::tally::Tally;
 use crate::abandoned::{Abandoned, BACKUP, UNREADABLE, recovery};
 use crate::control::Control;
@@ -50,7 +51,9 @@ pub(super) struct Run<'a> {
     flags: Flags,
     /// For each history: the decisions that the cluster or an old log has.
     recorded: Vec<Vec<Left>>,
-    /// For each history: those that this run has added.
+    /// For each history: the checksum of the decisions that the cluster had when they were last read.
+    checksums: Vec<u32>,
+    /// For each history: the decisions that this run has added.
     added: Vec<Vec<Left>>,
 }
 
@@ -65,8 +68,9 @@ impl<'a> Run<'a> {
         let leave = vec![Left { entries: order.leave.clone(), ..Default::default() }];
         let flags = Flags { leave, accept: order.accept.clone() };
         let recorded = all.iter().map(|history| left_out(history, branches)).collect();
+        let checksums = all.iter().map(|history| decisions_checksum(&history.stored)).collect();
         let added = vec![Vec::new(); all.len()];
-        Self { client, order, all, branches, coverages, unreadable, flags, recorded, added }
+        Self { client, order, all, branches, coverages, unreadable, flags, recorded, checksums, added }
     }
 
     /// Salvages the histories at the positions `chosen`, and those whose entries the order names. Returns the number of histories that are
@@ -114,6 +118,7 @@ impl<'a> Run<'a> {
         let mut has_changed = false;
         for stored in recovery(self.client).await?.histories {
             if let Some(owner) = self.all.iter().position(|history| history.stored.id == stored.id) {
+                self.checksums[owner] = decisions_checksum(&stored);
                 let now = left_out(&Abandoned { stored, ..self.all[owner].clone() }, self.branches);
                 let is_known = |left| self.recorded[owner].contains(left) || self.added[owner].contains(left);
                 has_changed |= !now.iter().all(is_known);
@@ -131,8 +136,11 @@ impl<'a> Run<'a> {
         }
         let (earlier, mut entries) = (&self.recorded[owner], Vec::new());
         for branch in self.branches.iter().filter(|branch| self.is_booked_for(owner, branch)) {
-            for old in lost_entries(&branch.groups) {
-                entries.extend(Some(Lost::from(&old?)).filter(|lost| self.flags.add_to(earlier, lost)));
+            for old in entries_and_plans(&branch.groups) {
+                let old = old?;
+                let is_meant = |lost: &Lost| !is_plan(&old) || leave.contains(&lost.name);
+                let lost = Some(Lost::from(&old)).filter(is_meant);
+                entries.extend(lost.filter(|lost| self.flags.add_to(earlier, lost)));
             }
         }
         let mut decisions = self.flags.decisions(&entries, reason);
@@ -241,8 +249,13 @@ impl<'a> Run<'a> {
     async fn record(&self, owner: usize, report: &v1::SalvageReport) -> Result<v1::AbandonedHistory, Error> {
         let id = self.all[owner].stored.id.clone();
         let newest_id = self.all.last().map(|newest| newest.stored.id.clone()).unwrap_or_default();
-        let operator = self.order.operator.clone();
-        let request = v1::RecordSalvageRequest { id, report: Some(report.clone()), newest_id, operator };
+        let request = v1::RecordSalvageRequest {
+            id,
+            report: Some(report.clone()),
+            newest_id,
+            operator: self.order.operator.clone(),
+            decisions_read: Some(self.checksums[owner]),
+        };
         Ok(self.client.record_salvage(request).await?)
     }
 

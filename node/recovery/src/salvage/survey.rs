@@ -10,7 +10,8 @@ use tercet_proto::json::{ENTRY, to_json};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 
-use super::outcome::{Judge, Old, Verdict};
+use super::deliveries::{LostPlans, is_plan};
+use super::outcome::{Holders, Judge, Old, Verdict};
 use super::present::{LOOKUPS, Present, ensure_shown};
 use super::repeat::has_same_positions;
 use super::sent::SentOut;
@@ -56,6 +57,11 @@ pub(super) fn lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Resul
     all_lost_entries(groups).filter(|old| !old.as_ref().is_ok_and(is_bookkeeping))
 }
 
+/// The same with the plans of deliveries, about which salvage may ask.
+pub(super) fn entries_and_plans(groups: &[History<'_>]) -> impl Iterator<Item = Result<Old, SalvageError>> {
+    all_lost_entries(groups).filter(|old| !old.as_ref().is_ok_and(|old| is_bookkeeping(old) && !is_plan(old)))
+}
+
 fn all_lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Result<Old, SalvageError>> {
     groups.iter().flat_map(History::entries_and_refusals).map(|found| found.map(Old::from))
 }
@@ -78,21 +84,27 @@ pub(super) async fn survey(
     let journals = || groups.iter().flat_map(History::journals);
     let kept = journals().filter(|(_, shared)| *shared > 0).map(|(journal, _)| &**journal.name());
     ensure_shown(kept, &|name| present.journals.contains_key(name))?;
-    let of_class_city = journals().filter(|(journal, _)| journal.class() == Class::City);
-    let mut sent = SentOut::new(of_class_city.map(|(journal, _)| journal.name().to_string()));
+    let of_class_city = || journals().map(|(journal, _)| journal).filter(|it| it.class() == Class::City);
+    let mut sent = SentOut::new(of_class_city().map(|journal| journal.name().to_string()));
+    let mut plans = LostPlans::default();
     for old in all_lost_entries(groups) {
         let old = old?;
         sent.foresee(&old);
+        plans.foresee(&old);
         if !is_bookkeeping(&old) {
             judge.foresee(&old);
             present.foresee(&old);
         }
     }
+    of_class_city().for_each(|journal| plans.forget(journal.name()));
     for (journal, shared) in journals() {
         present.search(journal, shared).await?;
     }
     let look_up = async |old: Result<Old, SalvageError>| {
         let old = old?;
+        if is_plan(&old) {
+            return Ok((old, Holders::default()));
+        }
         let mut holders = present.holders(&old).await?;
         if let Some(Body::Settlement(lost)) =
             old.entry.body.as_ref().filter(|_| holders.own.as_ref().is_some_and(|own| own.refused.is_none()))
@@ -104,13 +116,18 @@ pub(super) async fn survey(
         Ok::<_, Error>((old, holders))
     };
     let journal_of = |line: &Line| present.journals.get(&line.old.salvaged.journal).map(|it| &it.settings);
-    let (mut entries, mut request) = (lost_entries(groups).peekable(), Vec::<Line>::new());
+    let (mut entries, mut request) = (entries_and_plans(groups).peekable(), Vec::<Line>::new());
     while entries.peek().is_some() {
         // All look-ups end before `take` runs, because they would time out while it does.
         let looked_up = stream::iter(entries.by_ref().take(16 * LOOKUPS)).map(&look_up).buffered(LOOKUPS);
         for (mut old, holders) in looked_up.try_collect::<Vec<_>>().await? {
             let dates = present.journals.get(&old.salvaged.journal).map(|journal| &journal.dates);
-            let Some(verdict) = judge.decide(&old, dates, &holders) else { continue };
+            let verdict = if is_plan(&old) {
+                plans.judge(client, &old).await?
+            } else {
+                judge.decide(&old, dates, &holders)
+            };
+            let Some(verdict) = verdict else { continue };
             let verdict = sent.review(&old, verdict);
             if matches!(old.then, Recorded::Refused { .. }) {
                 old.salvaged.evidence = Evidence::Refused;

@@ -38,6 +38,15 @@ impl Replica {
         Ok(None)
     }
 
+    /// The newest epoch whose takeover may have lost answers of class `geo`. 0: none.
+    ///
+    /// # Errors
+    /// RECOVERING while this node cannot tell.
+    pub fn lossy_epoch(&self) -> Result<u64, Refusal> {
+        let zero = self.group_zero().ok().filter(|zero| zero.is_opened()).ok_or_else(unknown)?;
+        Ok(zero.state().ledger().abandoned().filter_map(premises::lossy_epoch).max().unwrap_or(0))
+    }
+
     /// Who has stated that an open history holds no lost answer. Empty: it is closed, or clearing waits for it. The caller holds no ledger.
     ///
     /// # Errors

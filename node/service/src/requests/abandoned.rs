@@ -1,9 +1,11 @@
 //! Reads the abandoned histories, and records their salvage or write-off. This runs on the leader of group 0.
 //!
 //! Invariants: an answer includes the history that the present epoch has abandoned; no history is closed while a node that a takeover has
-//! given up may still acknowledge entries; the node, and not the caller, decides from a report whether the history is salvaged.
+//! given up may still acknowledge entries; the node, and not the caller, decides from a report whether the history is salvaged; no
+//! report replaces a decision that its salvage has not read.
 
 use prost::Message as _;
+use tercet_ledger::old_ends::drops_unread_decision;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::v1;
@@ -130,12 +132,18 @@ pub async fn record_salvage(
         return Err(Refusal::new(Reason::RequestMalformed, "report", why));
     }
     report.left.iter().try_for_each(|left| check_reason(&left.reason))?;
+    let _alone = node.recording_salvage.lock().await;
     let recovery = show(node).await?;
     if recovery.histories.last().is_some_and(|newest| newest.id != request.newest_id) {
         let why = "there has been another takeover or restore since the salvage began: run it again";
         return Err(Refusal::new(Reason::TakeoverRefused, "newest_id", why));
     }
     let history = recovery.histories.iter().find(|history| history.id == request.id);
+    if history.zip(request.decisions_read).is_some_and(|(it, read)| drops_unread_decision(it, &report, read))
+    {
+        let why = "another salvage has just recorded a decision: run this one again";
+        return Err(Refusal::new(Reason::TakeoverRefused, "decisions_read", why));
+    }
     if let Some((evidence, history)) = report.evidence.as_mut().zip(history).filter(|_| !by.is_empty()) {
         attribute(evidence, history, by);
     }

@@ -151,9 +151,9 @@ pub async fn get_journal<W: Forward>(
     let wanted = consistency(request.consistency).map_err(refuse)?;
     let group = group_of_journal(replica, way, asker.caller.hops, &request.name).await?;
     let (shown, name) = (group.clone(), request.name.clone());
-    let open_recovery = request.with_delivery.then(|| replica.open_recovery().map(Option::unwrap_or_default));
+    let of_cluster = request.with_delivery.then(|| delivery_in_cluster(replica));
     let show = move |point| {
-        let delivery = open_recovery.clone().map(|open| show_delivery(&shown, &name, open?)).transpose()?;
+        let delivery = of_cluster.clone().map(|facts| show_delivery(&shown, &name, facts?)).transpose()?;
         let has_emergency_policy = shown.has_emergency_policy();
         Ok(v1::Journal { delivery, has_emergency_policy, ..show_journal(&shown, &name, point)? })
     };
@@ -161,15 +161,25 @@ pub async fn get_journal<W: Forward>(
     read_at(replica, asked, show, |to| way.read(to, asker.caller.hops, request)).await
 }
 
+/// What group 0 knows of the recoveries.
+fn delivery_in_cluster(replica: &Replica) -> Result<v1::journal::Delivery, Refusal> {
+    let open_recovery = replica.open_recovery()?.unwrap_or_default();
+    Ok(v1::journal::Delivery { open_recovery, lossy_epoch: replica.lossy_epoch()?, ..Default::default() })
+}
+
 /// The node that the caller is connected to takes `may_record` back, if the access table demands that.
-fn show_delivery(group: &Group, name: &str, open_recovery: String) -> Result<v1::journal::Delivery, Refusal> {
+fn show_delivery(
+    group: &Group,
+    name: &str,
+    of_cluster: v1::journal::Delivery,
+) -> Result<v1::journal::Delivery, Refusal> {
     let ledger = group.state().ledger();
     let restored = ledger.reborn_at().map(|index| ledger.head_at(name, index)).transpose()?.flatten();
     Ok(v1::journal::Delivery {
         may_record: true,
         epoch: ledger.epoch(),
         restored_seq: restored.map(|head| head.seq),
-        open_recovery,
+        ..of_cluster
     })
 }
 

@@ -13,7 +13,7 @@ use crate::salvage::leave::matches;
 use crate::salvage::outcome::name_of;
 use crate::salvage::selection::Selection;
 use crate::salvage::sources::Replayed;
-use crate::salvage::survey::lost_entries;
+use crate::salvage::survey::entries_and_plans;
 
 /// Adds the closed histories that have named entries to `chosen`, and returns what the order leaves out by seqs or by files. An `--accept`
 /// and seqs mean a closed history only if no chosen one has their entries.
@@ -34,7 +34,7 @@ pub(super) fn choose(run: &Run<'_>, chosen: &mut BTreeSet<usize>) -> Result<Vec<
                 false => unmatched.push((*text, having)),
             }
         }
-        let mut entries = lost_entries(&branch.groups);
+        let mut entries = entries_and_plans(&branch.groups);
         while !unmatched.is_empty()
             && let Some(old) = entries.next()
         {
