@@ -35,11 +35,17 @@ serve_dev() {
 # tutorials PAGE...: their commands print what they show, and end with the exit codes that they show.
 tutorials() { "$python" .ci/tutorials.py --tree "$tree" --tercet "$TERCET_BIN" --base-port "$base_port" "$@"; }
 
-# README's drill causes a failover wherever the leader is. Its figures differ between runs, so tutorials.py cannot compare them.
+# README's drill causes a failover in either zone of the city. Its figures differ between runs, so tutorials.py cannot compare them.
 drill() {
-    local plan=node/drills/leader-zone-loss.toml
+    local plan=node/drills/leader-zone-loss.toml deadline=$((SECONDS + 120))
     in_readme "tercet drill run $plan"
-    "$TERCET_BIN" drill run "$tree/$plan" --out "$scratch/drill" | tee "$scratch/drill.out"
+    # After an election on a busy machine, the remote zone may lead for a moment. The drill rightly refuses to cut that one off.
+    until "$TERCET_BIN" drill run "$tree/$plan" --out "$scratch/drill" | tee "$scratch/drill.out"; do
+        grep -qE "step 1: the leader's zone: .* now zone c " "$scratch/drill.out" || fail "README's drill has failed"
+        [ "$SECONDS" -lt "$deadline" ] || fail "leadership does not return from the remote zone"
+        rm -rf "$scratch/drill"
+        sleep 1
+    done
     grep -qE "^the leader's zone \w+: cut for 10s +[0-9]+ ms +\w+ in zone \w+, then " "$scratch/drill.out" || fail "the drill shows no failover"
     grep -qE '^drill \S+: passed$' "$scratch/drill.out" || fail "README's drill has not tested its targets"
     "$TERCET_BIN" drill verify "$scratch/drill/report.json"
