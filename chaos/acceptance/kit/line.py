@@ -26,6 +26,7 @@ class Line:
         self.largest = self.CHUNK
         self.connections = 0
         self._pace = {"to": threading.Lock(), "from": threading.Lock()}
+        self._watch = {"to": threading.Lock(), "from": threading.Lock()}
         self._next = {"to": 0.0, "from": 0.0}
         self._sockets = set()
         self._closed = False
@@ -84,7 +85,8 @@ class Line:
                     changed.notify_all()
                 time.sleep(max(0.0, due - time.monotonic()))
                 while (self.cut[way] or len(data) > self.largest) and not self._closed:
-                    time.sleep(0.01)
+                    self._wait_out_cut(way)
+                    time.sleep(0.01 * (len(data) > self.largest))
                 try:
                     if not data:
                         sink.shutdown(socket.SHUT_WR)
@@ -98,6 +100,12 @@ class Line:
 
         for work in (read, write):
             threading.Thread(target=work, daemon=True).start()
+
+    def _wait_out_cut(self, way):
+        """Nodes connect again and again during a cut. If each connection's thread polled, they would starve the trial and the nodes."""
+        with self._watch[way]:
+            while self.cut[way] and not self._closed:
+                time.sleep(0.01)
 
     def _due(self, way, count):
         """When the last of `count` bytes leaves; the reader waits until it stands in the queue, so that a full line pushes back."""

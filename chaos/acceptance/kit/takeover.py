@@ -63,6 +63,7 @@ class Writers(Workers):
             try:
                 receipt = client.append(journal, [f"{n}-{count}"], durability_class=GEO if n % 2 else 0, timeout=5.0)[0]
             except Refused:
+                stopped.wait(0.01)
                 continue
             if own is self.city or not receipt.attestation.degraded:
                 own[receipt.key] = (receipt.seq, receipt.chain_hash)

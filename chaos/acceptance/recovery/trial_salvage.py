@@ -35,6 +35,8 @@ def lose_the_city(cluster):
     assert degraded.attestation.degraded, degraded
     while not is_left_on_one_disk(cluster, leader, group):
         eventually(lambda: leader.client.append("j", ["meanwhile"], timeout=5))
+        # The pause may have caused an election, and a follower writes nothing by itself.
+        leader = cluster.leader(group)
     cluster.kill(*CITY)
     for of in writers.values():
         of.stop()
