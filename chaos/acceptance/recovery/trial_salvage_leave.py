@@ -105,7 +105,7 @@ def trial(dir):
         house.kill_at_first_tombstone(*leave("bulk:wrong-*", "again:wrong-*", "forgot:wrong-1", f"test={file}"))
         # This is the report of a salvage that has read the history before that --leave.
         history = house.node.client.admin("GetRecovery").histories[0].id
-        stale = {"id": history, "newest_id": history, "report": {"gaps": ["a1 is missing"]}, "decisions_read": 0}
+        stale = {"id": history, "newest_id": history, "report": {"gaps": ["a1 is missing"]}}
         assert "another salvage" in expect_refusal(lambda: house.node.client.admin("RecordSalvage", **stale), "TAKEOVER_REFUSED").details
         asked = house.asked()
         (resent,) = (stored for stored in house.node.client.read("test") if stored.entry.kind == PAYMENT)

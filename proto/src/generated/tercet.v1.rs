@@ -1347,7 +1347,7 @@ pub enum Consistency {
     /// Linearizable: everything acknowledged before the read began is in it (ReadIndex; never a lease).
     Linearizable = 0,
     /// What the asked node has applied and knows to be placed; it may lag, and it works without a leader.
-    /// As long as the node runs, it never shows less than before; after a restart it may miss the last entries until a leader is heard.
+    /// As long as the node runs, it never shows less than before; after a restart it refuses until a leader is heard.
     Local = 1,
 }
 impl Consistency {
@@ -5798,9 +5798,9 @@ pub struct RecordSalvageRequest {
     #[prost(string, tag = "4")]
     pub operator: ::prost::alloc::string::String,
     /// The CRC-32 of the history's decisions as the salvage has last read them: of each encoded Left, in their order. If the history has
-    /// others by now, a report that lacks one of them is refused. Absent: they are not compared.
-    #[prost(uint32, optional, tag = "5")]
-    pub decisions_read: ::core::option::Option<u32>,
+    /// others by now, a report that lacks one of them is refused. 0: it has read none.
+    #[prost(uint32, tag = "5")]
+    pub decisions_read: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WriteOffHistoryRequest {

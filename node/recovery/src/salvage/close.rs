@@ -254,7 +254,7 @@ impl<'a> Run<'a> {
             report: Some(report.clone()),
             newest_id,
             operator: self.order.operator.clone(),
-            decisions_read: Some(self.checksums[owner]),
+            decisions_read: self.checksums[owner],
         };
         Ok(self.client.record_salvage(request).await?)
     }

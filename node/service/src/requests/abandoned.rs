@@ -139,9 +139,8 @@ pub async fn record_salvage(
         return Err(Refusal::new(Reason::TakeoverRefused, "newest_id", why));
     }
     let history = recovery.histories.iter().find(|history| history.id == request.id);
-    if history.zip(request.decisions_read).is_some_and(|(it, read)| drops_unread_decision(it, &report, read))
-    {
-        let why = "another salvage has just recorded a decision: run this one again";
+    if history.is_some_and(|history| drops_unread_decision(history, &report, request.decisions_read)) {
+        let why = "another salvage has recorded a decision that this one has not read: run it again, with the nodes' release";
         return Err(Refusal::new(Reason::TakeoverRefused, "decisions_read", why));
     }
     if let Some((evidence, history)) = report.evidence.as_mut().zip(history).filter(|_| !by.is_empty()) {
