@@ -163,19 +163,22 @@ impl Recovery<'_> {
         !restricted.is_empty()
     }
 
-    /// The clearing machine is lost together with the cluster's nodes in one of two cases.
-    pub(super) fn interrupt_clearing(&mut self) {
+    /// The clearing machine is lost together with the cluster's nodes in two of three cases.
+    pub(super) fn interrupt_clearing(&mut self) -> Result<(), Unmet> {
         self.clearing.is_cut_off = false;
         self.clearing.must_ask = true;
         self.notes.forget_steps();
         if self.rng.random_ratio(2, 3) {
             self.clearing.outbox += 1;
             self.count("outboxes lost");
-            self.clearing.is_outbox_new = std::fs::rename(self.folder.join(STANDBY), self.outbox()).is_err();
-            if !self.clearing.is_outbox_new {
+            let standby = self.folder.join(STANDBY);
+            self.clearing.is_outbox_new = !standby.exists();
+            if standby.exists() {
                 self.count("standby outboxes");
+                std::fs::rename(standby, self.outbox()).map_err(blocked("moving the standby"))?;
             }
         }
+        Ok(())
     }
 
     /// The remote site is cut off. It may have a copy of the outbox as that is now.

@@ -72,12 +72,16 @@ impl Recovery<'_> {
             self.trade(1, Geo).await;
             self.clearing.is_cut_off = false;
             Box::pin(self.work_and_settle(4)).await?;
+            if self.rng.random() {
+                Box::pin(self.pay_anyhow()).await?;
+                Box::pin(self.deliver()).await?;
+            }
             self.promises.is_misled = true;
         } else {
             self.work(2).await?;
         }
         self.kill(&CITY)?;
-        self.interrupt_clearing();
+        self.interrupt_clearing()?;
         if self.script.restarts_survivors {
             self.kill(&[C1])?;
             self.cluster.heal(&[C1]).await;

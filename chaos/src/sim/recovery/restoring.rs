@@ -156,7 +156,7 @@ impl Recovery<'_> {
         self.note(format_args!("the cluster is restored to {target:?}"));
         let voters = self.cluster.first_voters();
         self.kill(&voters)?;
-        self.interrupt_clearing();
+        self.interrupt_clearing()?;
         // In one of three losses, most disks are found only after the recovery.
         let are_late = aim == Aim::End && self.rng.random_ratio(1, 3);
         for id in voters.iter().filter(|id| !self.destroyed.contains(id)) {

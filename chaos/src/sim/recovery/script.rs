@@ -64,7 +64,7 @@ pub(super) enum Moment {
     AfterLoss,
 }
 
-const MISHAPS: [Mishap; 15] = [
+const MISHAPS: [Mishap; 16] = [
     Mishap::None,
     Mishap::LeaderSurvives,
     Mishap::Restore(Aim::End),
@@ -80,6 +80,7 @@ const MISHAPS: [Mishap; 15] = [
     Mishap::CityRunsAgain(Moment::AfterLoss),
     Mishap::AllOfClassGeo,
     Mishap::Restore(Aim::End),
+    Mishap::CityGoesOnAlone,
 ];
 
 /// With their weights.
@@ -150,13 +151,10 @@ impl Script {
         }
     }
 
-    /// Consecutive seeds go through the mishaps, of which a third are restores.
+    /// Consecutive seeds go through the mishaps. With the second disasters, more than a third have a restore.
     pub(super) fn of_seed(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0x0072_6563_6f76);
-        let mishap = match MISHAPS[usize::try_from(seed % MISHAPS.len() as u64).unwrap_or(0)] {
-            Mishap::LeaderSurvives if rng.random_ratio(1, 2) => Mishap::CityGoesOnAlone,
-            other => other,
-        };
+        let mishap = MISHAPS[usize::try_from(seed % MISHAPS.len() as u64).unwrap_or(0)];
         let second_disaster = match mishap {
             Mishap::Restore(Aim::TooLate) => Some(SecondDisaster::Restore(Aim::Right)),
             Mishap::None if rng.random_ratio(1, 2) => Some(SecondDisaster::SurvivorLost),

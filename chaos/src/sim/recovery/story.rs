@@ -220,7 +220,7 @@ impl Recovery<'_> {
         let (survivors, lost): (&[u64], &[u64]) =
             if mishap == Mishap::LeaderSurvives { (behind, &ahead) } else { (&[C1], &CITY) };
         self.kill(lost)?;
-        self.interrupt_clearing();
+        self.interrupt_clearing()?;
         if self.script.restarts_survivors {
             self.kill(survivors)?;
             self.cluster.heal(survivors).await;
@@ -350,7 +350,7 @@ impl Recovery<'_> {
         self.trade(1, City).await;
         self.work(2).await?;
         self.kill(&CITY)?;
-        self.interrupt_clearing();
+        self.interrupt_clearing()?;
         self.follow(Goal::Serving).await?;
         self.cluster.part(&[C1], &CITY, -1);
         Ok(())
@@ -369,7 +369,7 @@ impl Recovery<'_> {
         // The witness takes it that a fenced log never goes on.
         self.cluster.common.witness.suspend();
         self.kill(&[C1])?;
-        self.interrupt_clearing();
+        self.interrupt_clearing()?;
         self.follow(Goal::Serving).await?;
         self.work(1).await
     }
