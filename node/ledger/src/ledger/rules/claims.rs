@@ -34,6 +34,8 @@ use crate::records::IMPORTED;
 const COMPARED: usize = 8;
 /// An entry claims its TxId for so many pairs of a payer and a payee.
 const PAIRS_MAX: usize = 64;
+/// Ends the name of a [`row_number`], where that of a TxId ends with whether there is a UETR.
+const BY_NUMBER: u8 = 2;
 
 /// The references that an entry has given, without `NOTPROVIDED`.
 #[derive(Clone, Copy, Default)]
@@ -261,6 +263,13 @@ impl Inquiry<'_> {
                             &[&terms, &[id.as_bytes(), &[has_uetr.into()]]],
                         );
                     }
+                    if let Some(number) = row_number(self.facts, id) {
+                        names.add(
+                            visit,
+                            MarkerKind::Transaction,
+                            &[&terms, &[number.as_bytes(), &[BY_NUMBER]]],
+                        );
+                    }
                 }
                 if let Some(id) = end_to_end {
                     let visit = Visit::new(Rule::EndToEnd, &[from, to]);
@@ -336,6 +345,13 @@ impl Inquiry<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// What is left of a row's id if a spreadsheet takes it for a number and saves the file again. None: it is no number, or a UETR names
+/// the row.
+fn row_number(facts: Facts, id: &str) -> Option<&str> {
+    let is_number = facts.form == Form::Row && !facts.has_uetr && id.bytes().all(|it| it.is_ascii_digit());
+    is_number.then(|| id.trim_start_matches('0'))
 }
 
 /// The facts that an entry's key and date tell.

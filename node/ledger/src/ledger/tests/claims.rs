@@ -106,6 +106,24 @@ fn a_uetr_is_paid_once_and_received_once_whatever_an_account_is_marked_for() {
 }
 
 #[test]
+fn a_row_whose_id_has_lost_its_zeros_in_a_spreadsheet_is_not_paid_again_unasked() {
+    story(|house| {
+        for (words, id, expected) in [
+            ("iso:r.20260105.00000001.a A C 5", "0007", BOOKED),
+            ("iso:r.20260105.00000001.b A C 5", "7", DOUBT),
+            ("iso:r.20260105.00000001.c A C 6", "07", BOOKED),
+            ("iso:r.20260105.00000001.d A C 5", "70", BOOKED),
+            ("iso:r.20260105.00000001.e A C 5 U1", "007", BOOKED),
+            ("iso:8.20260105.00000001.f A C 5", "00007", BOOKED),
+        ] {
+            let mut entry = paid(words);
+            entry.references.get_or_insert_default().transaction_id = id.into();
+            assert_eq!(house.append(entry), expected, "{id}");
+        }
+    });
+}
+
+#[test]
 fn entries_of_one_request_share_a_reference_only_as_parts() {
     story(|house| {
         for (words, expected) in [
