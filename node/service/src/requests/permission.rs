@@ -11,6 +11,7 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::text::spelling::plain_form;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 
 use crate::replica::Replica;
@@ -102,10 +103,12 @@ pub(super) fn ensure_may_void(
 
 /// The ledger judges the rest of a writer's ACCOUNT entry.
 fn may_concern_wallet(replica: &Replica, journal: &str, entry: &v1::Entry) -> bool {
-    let (Some(Body::Account(rule)), Some(group)) = (&entry.body, replica.group_or_zero(journal)) else {
-        return false;
-    };
-    group.state().ledger().journal(journal).is_some_and(|journal| journal.may_concern_wallet(rule))
+    let Some(Body::Account(rule)) = &entry.body else { return false };
+    let known = replica.group_or_zero(journal).and_then(|group| {
+        group.state().ledger().journal(journal).map(|journal| journal.may_concern_wallet(rule))
+    });
+    // A node that lags may not have the journal yet. Its refusal would be final.
+    known.unwrap_or(matches!(rule.role(), Role::Customer | Role::Unspecified))
 }
 
 fn posts_to_reserved_account(replica: &Replica, name: &str, entries: &[v1::Entry]) -> bool {
