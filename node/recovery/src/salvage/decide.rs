@@ -14,7 +14,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::salvage_report::Left;
 
-use super::leave::{Flags, Lost, concerns, covers, matches, names, spares};
+use super::leave::{Flags, Lost, concerns, covers, matches, names, spares, without};
 use super::outcome::{Old, Verdict, is_rejection, is_timeout, name_of, transaction_of};
 use super::repeat::{by_hand, entry_for, is_repeated, is_step, settlement_of};
 use super::survey::Line;
@@ -55,7 +55,7 @@ fn has_meaningful_date(entry: &v1::Entry) -> bool {
 }
 
 /// What people have decided.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Decisions {
     pub(super) rebook: bool,
     pub(super) flags: Flags,
@@ -63,6 +63,8 @@ pub(super) struct Decisions {
     pub(super) leave: Vec<Left>,
     /// Those of them that are about an earlier history. Only its own salvage asks about what is booked again, and can record the answer.
     pub(super) of_earlier: Vec<Left>,
+    /// Those that a restore's history has inherited. Its tombstones have come from them, so they never mean that one is left out.
+    pub(super) inherited: Vec<Left>,
     /// A restore has dropped these entries on purpose, and nobody has asked for them.
     pub(super) is_dropped: bool,
     /// The salvage that closed the history had more disks, which may have shown that a `possible` entry was not acknowledged.
@@ -140,14 +142,20 @@ impl Decisions {
         actions
     }
 
-    fn of_line(&self, Line { old, verdict, .. }: &Line) -> Action {
+    fn of_line(&self, line @ Line { old, verdict }: &Line) -> Action {
+        if verdict.is_in_force && is_rejection(&old.entry) && !self.inherited.is_empty() {
+            let leave = without(&self.leave, &self.inherited);
+            return Self { leave, inherited: Vec::new(), ..self.clone() }.of_line(line);
+        }
         let (lost, is_present) = (Lost::from(old), verdict.now == Now::Present);
         let (is_accepted, is_named) = (self.accepts(old), self.flags.accepts_by_name(&lost.name));
         let is_there = verdict.is_moot || is_present && verdict.why.is_none();
         let is_left_by_name = self.leave.iter().any(|left| names(left, &lost.name));
-        // An overtaken rejection cannot be booked, so an `--accept` of its name is meant for the entry that has its key.
+        let now = verdict.outcomes.as_ref().and_then(|outcomes| outcomes.now.as_ref());
+        let is_overtaken = now.is_some_and(|now| matches!(now.result, Recorded::Booked { .. }));
+        // An overtaken entry cannot be booked, so an `--accept` of its name is meant for another one with its key.
         let is_left = self.leaves(&lost) && self.leave.iter().any(|left| covers(left, &lost))
-            || is_left_by_name && is_rejection(&old.entry) && verdict.is_in_force;
+            || is_left_by_name && is_overtaken && verdict.is_in_force;
         let mut own = self.leave.iter().filter(|left| !self.of_earlier.contains(left));
         let is_back = verdict.is_in_force
             && own.any(|left| concerns(left, &lost) && !spares(left, &lost.name))
@@ -207,11 +215,8 @@ impl Decisions {
             }
             _ => "its key belongs to a different entry now".to_owned(),
         };
-        let now = verdict.outcomes.as_ref().and_then(|outcomes| outcomes.now.as_ref());
         let (entry, flag) = match (&verdict.doubtful, &verdict.rebook) {
-            _ if now.is_some_and(|now| matches!(now.result, Recorded::Booked { .. })) => {
-                return ask(old, &why, "");
-            }
+            _ if is_overtaken => return ask(old, &why, ""),
             (Some(entry), _) => (entry, Some("--accept")),
             (_, Some(entry)) if entry.key == old.entry.key && !has_meaningful_date(entry) => (entry, None),
             (_, Some(entry)) => (entry, (!self.rebook).then_some("--rebook")),

@@ -8,6 +8,7 @@
 //! | `from message …` | Salvage asks about further entries of this message. |
 //! | `except j:key` | The decision is taken back for this entry. |
 //! | `unless booked again j:key*` | Those of these entries that are booked again may stay. |
+//! | `decided again` | Nothing. It tells the decision from an inherited one with the same entries and reason. |
 //!
 //! Invariants: a decision follows from the order and the lost entries alone, so it is recorded before it takes effect; release 0.5.0 finds no
 //! entry under the forms that it does not know.
@@ -23,6 +24,7 @@ pub(super) const NAMED_MAX: usize = 200;
 const MESSAGE: &str = "from message ";
 const EXCEPT: &str = "except ";
 const UNLESS: &str = "unless booked again ";
+const AGAIN: &str = "decided again";
 
 /// What a decision can name a lost entry by.
 #[derive(Debug, Clone, Default)]
@@ -105,6 +107,22 @@ pub(super) fn is_same_decision(one: &Left, other: &Left) -> bool {
         (&left.reason, left.from_us, left.through_us, Vec::from_iter(own))
     });
     one == other
+}
+
+/// The decisions that are none of the `others`.
+pub(super) fn without(decisions: &[Left], others: &[Left]) -> Vec<Left> {
+    decisions
+        .iter()
+        .filter(|left| !others.iter().any(|other| is_same_decision(left, other)))
+        .cloned()
+        .collect()
+}
+
+/// Makes a new decision differ from the `others`.
+pub(super) fn tell_apart(new: &mut Left, others: &[Left]) {
+    while others.iter().any(|other| is_same_decision(new, other)) {
+        new.entries.push(AGAIN.to_owned());
+    }
 }
 
 /// The `--leave` and `--accept` of one run.

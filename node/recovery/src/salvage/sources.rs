@@ -228,15 +228,25 @@ pub(super) fn left_out(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<Le
     decisions
 }
 
-/// Those decisions that the replayed logs have. A restore's history includes those that its cluster had abandoned behind the cut.
+/// Those decisions that the replayed logs have.
 pub(super) fn left_in_old_logs(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<Left> {
+    let mut decisions = decisions_about(lost_records(history, replayed));
+    decisions.extend(inherited_decisions(history, replayed));
+    decisions
+}
+
+fn decisions_about<'r>(histories: impl Iterator<Item = &'r v1::AbandonedHistory>) -> Vec<Left> {
+    histories.flat_map(|history| &history.salvage).flat_map(|report| report.left.clone()).collect()
+}
+
+/// A restore's history includes those that its cluster had abandoned behind the cut, and so the decisions about them.
+pub(super) fn inherited_decisions(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<Left> {
     let own = &history.stored;
     let is_included = |lost: &&v1::AbandonedHistory| {
         own.restore.is_some() && lost.cluster_id == own.cluster_id && lost.epoch >= own.epoch
     };
     let recorded = replayed.iter().flat_map(|branch| &branch.groups).flat_map(History::abandoned);
-    let histories = lost_records(history, replayed).chain(recorded.filter(is_included));
-    histories.flat_map(|history| &history.salvage).flat_map(|report| report.left.clone()).collect()
+    decisions_about(recorded.filter(is_included))
 }
 
 #[cfg(test)]
