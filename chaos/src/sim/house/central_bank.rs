@@ -180,6 +180,26 @@ impl CentralBank {
         }
     }
 
+    /// Transfers the difference between what a session's settlement has instructed for a bank and its position. Returns whether there is one.
+    pub(in crate::sim) fn correct(
+        &mut self,
+        session: u32,
+        bank: &str,
+        currency: &str,
+        position: i64,
+    ) -> bool {
+        let (bank, currency) = (bank.to_owned(), currency.to_owned());
+        let mut difference =
+            Transfer { purpose: Purpose::Settlement, session, currency, bank, amount: position };
+        let settling = self.instructed.values().filter(|one| one.purpose == Purpose::Settlement);
+        difference.amount -=
+            settling.filter(|one| one.is_beside(&difference)).map(|one| one.amount).sum::<i64>();
+        self.pay(&difference.bank, &difference.currency, difference.amount);
+        let has_difference = difference.amount != 0;
+        self.instructed.insert(format!("correction {}", self.instructed.len()), difference);
+        has_difference
+    }
+
     /// Executes everything that waits.
     pub(in crate::sim) fn execute(&mut self) -> Result<(), Unmet> {
         for transfer in std::mem::take(&mut self.waiting) {

@@ -60,6 +60,11 @@ pub(in crate::sim) fn wide_cap(currency: &str) -> v1::Limit {
     v1::Limit { currency: currency.into(), floor: Some(-100_000_000), ceiling: None }
 }
 
+/// The last bank was a participant under its other name before. Only the alias keeps programs from using that account.
+fn former_account() -> String {
+    alias_of(BANKS[BANKS.len() - 1])
+}
+
 impl House<'_> {
     pub(super) async fn open(&self) -> Result<(), Unmet> {
         let script = &self.script;
@@ -113,8 +118,8 @@ impl House<'_> {
                 ..entry(key, Kind::Account)
             }
         };
-        let changes =
-            request(BANKS.into_iter().flat_map(|bank| self.script.accounts_of(bank)).map(reopen).collect());
+        let accounts = BANKS.into_iter().flat_map(|bank| self.script.accounts_of(bank));
+        let changes = request(accounts.chain([former_account()]).map(reopen).collect());
         let lifted =
             self.command(OPERATORS[0], async |context| Ok(context.journals.append(changes.clone()).await?));
         lifted.await.map(drop).map_err(blocked("lifting the freezes"))
@@ -127,8 +132,7 @@ impl House<'_> {
             rule(FUND, "", Role::Internal),
             rule("fund-paid-in", "", Role::Transit),
         ];
-        // The last bank was a participant under its other name before. Only the alias keeps programs from using that account.
-        let former = alias_of(BANKS[BANKS.len() - 1]);
+        let former = former_account();
         let limits = self.script.currencies.iter().copied().map(wide_cap).collect();
         rules.push(v1::AccountRule { limits, ..rule(&former, &former, Role::Position) });
         for bank in BANKS {

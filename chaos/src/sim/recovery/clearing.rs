@@ -3,7 +3,7 @@
 //! Invariant: its operator remembers only what lies outside the cluster: the instructions that the central bank has taken, and the pay-in
 //! that has failed. What is left to do is read from the journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -63,6 +63,8 @@ pub(super) struct Clearing {
     gateways: BTreeMap<Bank, Gateway>,
     central_bank: CentralBank,
     failed_pay_in: Option<Transfer>,
+    /// The sessions whose transfers the central bank has corrected, so that its files no longer tell what has moved.
+    corrected: BTreeSet<u32>,
 }
 
 impl Clearing {
@@ -327,6 +329,11 @@ impl Recovery<'_> {
 
     /// Takes a step, with each override that it asks for. `is_lost`: salvage has told the operator to take it by hand.
     pub(super) async fn settle(&mut self, session: u32, step: Step, is_lost: bool) -> Result<(), Unmet> {
+        // Its correction has taken the place of these steps' instructions.
+        let is_corrected = self.clearing.corrected.contains(&session);
+        if is_corrected && (step == Step::Cover || step == Step::Prepare && !is_lost) {
+            return Ok(());
+        }
         let connection = self.connect();
         let (taken, out) =
             (self.taken(session), self.folder.join(format!("out-{}", self.clearing.next_serial())));
@@ -358,7 +365,8 @@ impl Recovery<'_> {
                 (Step::Prepare, _) => Box::pin(settle::prepare(context, &order)).await.map(drop),
                 (Step::Cover, Some(cover)) => Box::pin(settle::cover(context, &order, cover)).await.map(drop),
                 (Step::Final, _) => {
-                    Box::pin(settle::finalise(context, &order, &format!("RTGS-{session}"), &sent))
+                    let expected = if is_corrected { &[][..] } else { &sent };
+                    Box::pin(settle::finalise(context, &order, &format!("RTGS-{session}"), expected))
                         .await
                         .map(drop)
                 }
@@ -382,6 +390,22 @@ impl Recovery<'_> {
             }
             Step::Final => self.count("settled sessions"),
             Step::Close | Step::Prepare => {}
+        }
+        Ok(())
+    }
+
+    /// Salvage has said to have the central bank correct its transfers to a session's positions, if they differ.
+    pub(super) async fn correct_transfers(&mut self, session: u32) -> Result<(), Unmet> {
+        let listed = (&self.connect() as &dyn Reads).positions(JOURNAL, session).await;
+        let rows = listed.map_err(blocked("reading the positions"))?.positions;
+        for bank in BANKS {
+            let row = rows.iter().find(|row| row.participant == bank);
+            let position =
+                row.map_or(Ok(0), |row| row.position.parse()).map_err(blocked("reading a position"))?;
+            if self.clearing.central_bank.correct(session, bank, "CNY", position) {
+                self.count("transfers corrected");
+                self.clearing.corrected.insert(session);
+            }
         }
         Ok(())
     }
@@ -455,6 +479,12 @@ impl Recovery<'_> {
         let in_force = self.numbers_in_force().await?;
         self.promises.check(&in_force, Some("the timers have run again"))?;
         self.promises.check_end(&in_force, &self.clearing.credits())?;
+        let Clearing { failed_pay_in, corrected, .. } = &self.clearing;
+        if failed_pay_in.as_ref().is_some_and(|failed| corrected.contains(&failed.session)) {
+            // The simulated central bank corrects settlements, and no covers.
+            self.count_seed("seeds whose cash is not judged");
+            return Ok(());
+        }
         let connection = self.connect();
         let accounts =
             (&connection as &dyn Reads).accounts(JOURNAL).await.map_err(blocked("reading the accounts"))?;

@@ -214,7 +214,9 @@ impl Recovery<'_> {
             .ok_or("blocked: a session is not closed")?;
         self.prepare().await?;
         self.count("instructed sessions");
-        self.told.instructed = self.booked(NETTED).await?.into_iter().map(|(amount, _)| amount).collect();
+        // A payment without an answer may have arrived after the session's end.
+        let settled = self.booked(NETTED).await?.into_iter().filter(|(_, session)| *session == 1);
+        self.told.instructed = settled.map(|(amount, _)| amount).collect();
         Ok(())
     }
 

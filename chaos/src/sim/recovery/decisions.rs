@@ -174,6 +174,9 @@ impl Recovery<'_> {
                 self.count("steps repeated by hand");
                 return Box::pin(self.settle(session, step, true)).await;
             }
+            if why.contains("have the central bank correct its transfers") {
+                self.correct_transfers(session).await?;
+            }
         } else if why.contains("has given their numbers to other files") {
             if self.script.mishap != Mishap::CityGoesOnAlone {
                 return Err(format!("question: only a false statement explains {name}: {why}"));
@@ -198,6 +201,10 @@ impl Recovery<'_> {
             }
         } else if !name.contains(":rule-") {
             return Err(format!("question: nothing has happened that explains {name}: {why}"));
+        } else if why.contains("Correct the account, and then accept the entry") {
+            self.lift_restrictions().await;
+            order.accept.push(name.clone());
+            return Ok(());
         }
         self.notes.left.insert(name.clone());
         order.leave.push(name.clone());

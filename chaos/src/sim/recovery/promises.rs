@@ -10,6 +10,8 @@
 //! | `waits` | in the end, every instruction has an answer |
 //! | `delivery` | in the end, the payees have credited exactly what is in force |
 
+use std::collections::BTreeSet;
+
 use crate::sim::cluster::Unmet;
 use crate::sim::gateway::Credit;
 use crate::sim::transfer::{Bank, Transfer, unique_ids};
@@ -22,7 +24,7 @@ pub(super) enum Answer {
 }
 
 /// One transaction of a file, or the entry of a program.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Instruction {
     pub(super) payment: usize,
     /// Its position among those of the payment.
@@ -67,6 +69,8 @@ pub(super) struct Promises {
     pub(super) payments: Vec<Payment>,
     /// Whether the house works on an operator's statement that is false. Answers may change then, and a later salvage has to name them.
     pub(super) is_misled: bool,
+    /// The instructions whose answers have changed meanwhile. A refusal as a duplicate leaves no entry that a salvage could name.
+    changed: BTreeSet<Instruction>,
     /// The credits of so many payments are corrected by hand, because salvage has told the operator to have them compared.
     compared: usize,
 }
@@ -106,7 +110,8 @@ impl Promises {
     pub(super) fn hear(&mut self, it: Instruction, answer: Answer) -> Result<(), Unmet> {
         let payment = &mut self.payments[it.payment];
         let first = *payment.answers[it.number].get_or_insert(answer);
-        if first == answer || payment.is_decided || self.is_misled {
+        self.changed.extend((first != answer && self.is_misled).then_some(it));
+        if first == answer || payment.is_decided || self.changed.contains(&it) {
             return Ok(());
         }
         Err(format!("final: payment {} was {first:?}, and is now {answer:?}", it.payment))
