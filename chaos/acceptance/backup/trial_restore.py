@@ -181,15 +181,13 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
     eventually(lambda: original["a1"].client.create_journal("later"))
     with Named(operator.dir, "corrected") as corrected:
         topology = corrected["a1"].topology
-        operator.words |= {"new.toml": str(topology), "4711": str(good), "4712": str(good + 1)}
+        operator.words |= {"new.toml": str(topology), "4711": str(good)}
         operator.words["2026-01-05 14:03 +08:00"] = moment.isoformat(" ")
         plans = []
         for words in operator.page(heading):
             if words[:2] == ["restore", "run"]:
                 break
-            said = operator.run(*(words[: words.index(">")] if ">" in words else words))
-            if ">" in words:
-                (operator.dir / words[-1]).write_text(said)
+            said = operator.run(*words)
             if words[:2] == ["restore", "plan"]:
                 plans.append(operator.read("plan.json"))
                 assert all(word in said for word in ("reserved", "wrong-1", "settled as RTGS-2", "the whole journal")), said
@@ -208,11 +206,6 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
 
         operator.restore(corrected, heading)
         assert books(corrected) == before
-        if shutil.which("jq"):
-            (sift,) = re.findall(r"^jq .*?right\.ndjson$", MANUAL, flags=re.MULTILINE | re.DOTALL)
-            subprocess.run(["sh", "-c", sift], cwd=operator.dir, check=True)
-            operator.run(*operator.page(heading)[-1])
-            assert [one["entry"]["key"] for one in books(corrected)[0][good:]] == ["right-1"]
         # The key is forgotten here, and the original goes on.
         (receipt,) = eventually(lambda: corrected["b1"].client.append("load", ["after"]))
         assert receipt.seq == of(plans[-1], "load")["last_seq"] + 1

@@ -29,6 +29,6 @@ pub(crate) fn show(receipt: &v1::Receipt, json: bool, what: &str) -> Result<(), 
         return print(&to_json(receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?);
     }
     let is_degraded = !receipt.replayed && receipt.attestation.as_ref().is_some_and(|it| it.degraded);
-    let degraded = if is_degraded { " (degraded: the remote site does not have it yet)" } else { "" };
+    let degraded = if is_degraded { " (degraded: only one site has it yet)" } else { "" };
     print(&format!("{what}{}", if receipt.replayed { " (it was done before)" } else { degraded }))
 }

@@ -17,6 +17,9 @@ use crate::text::hex;
 const TIMED_OUT: &str = "TIMED_OUT";
 /// The outcome of an entry that a person has left out.
 const LEFT_OUT: &str = "LEFT_OUT";
+/// What a bank is told of a transaction that is left out.
+const TAKEN_OUT: &str =
+    "the clearing house has taken it out in a recovery; an earlier acceptance of this transaction is void";
 
 /// Why an entry must never be booked.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +82,7 @@ pub fn tombstone_note(entry: &v1::Entry, fate: Fate<'_>, date: &str) -> v1::Entr
         Fate::LeftOut => (LEFT_OUT, None),
     };
     let (_, code, why) = cause.unwrap_or(Cause::ByOperator).answer();
+    let why = if matches!(fate, Fate::LeftOut) { TAKEN_OUT } else { why };
     let (ids, credit) = (entry.references.as_ref(), entry.postings.last());
     let tombstone = Tombstone {
         outcome: outcome.to_owned(),

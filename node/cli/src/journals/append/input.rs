@@ -18,6 +18,7 @@ use tercet_proto::{canonical, json, v1};
 
 use super::records::{Record, RecordError, Records};
 use crate::common::exit::describe_refusal;
+use tercet_ledger::records::is_plan_key;
 use tercet_recovery::salvaged::is_line;
 
 /// The size of a request without its entries: the journal's name, the class and their tags.
@@ -27,6 +28,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 5;
 
 const FROM_SALVAGE: &str = "this is a line of `tercet salvage`, whose list is only a report. Book the lost entries with \
     `tercet salvage DIR --book`, and name those that must not be booked with its --leave";
+
+const FROM_DELIVERY: &str = "this is the record of a delivery, and a copy of it would stop all further ones. Leave out the entries \
+                             whose keys begin with deliver-plan-";
 
 /// An invalid line, or an input that cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -248,6 +252,9 @@ impl<R: BufRead> Batches<R> {
                 json::entry_from_json(&text).map_err(|error| self.not_an_entry(&text, &error))?
             }
         };
+        if is_plan_key(&entry.key) && !entry.payload.is_empty() {
+            return Err(self.at_line(FROM_DELIVERY.to_owned()));
+        }
         let journal = self.journal.clone();
         let journal = journal.ok_or_else(|| self.at_line("names no journal: --journal does".to_owned()))?;
         self.checked.clear();
@@ -393,6 +400,14 @@ mod tests {
         let plain = line("1", "100");
         let error = Batches::new(plain.as_bytes(), "-", None, 10).next_batch().expect_err("no journal");
         assert_eq!(error.to_string(), "-:1: names no journal: --journal does");
+    }
+
+    #[test]
+    fn a_copy_of_a_deliverys_record_is_refused() {
+        let copied = r#"{"key":"deliver-plan-2","kind":"NOTE","businessDate":"2026-01-05","payload":"e30="}"#;
+        let error =
+            Batches::new(copied.as_bytes(), "-", Some("j".into()), 10).next_batch().expect_err("a plan");
+        assert_eq!(error.to_string(), format!("-:1: {FROM_DELIVERY}"));
     }
 
     #[test]

@@ -311,7 +311,7 @@ fn decisions(
             " --rebook".to_owned(),
         ),
         "--after-target" => (
-            "Book the entries behind the restore's target, except the wrong ones.".to_owned(),
+            "Book the entries behind the restore's target, except the wrong ones. --leave also takes an imported file.".to_owned(),
             " --after-target --leave 'JOURNAL:WRONG-KEYS*' --reason WHY".to_owned(),
         ),
         "--accept" => (
