@@ -78,7 +78,11 @@ def trial(dir):
         house.append(pay(A, B, 100))
         house.tercet("deliver", "--out", "out")
         shutil.copytree(house.dir / "out", house.dir / "standby")
+        late = Desk(cluster["a1"], dir, "late", named(A, B), flags=())
+        late.append(pay(A, B, 3))
         cluster.cut_lines(True)
+        # Its first plan waits for the remote site, so this outbox has been begun, and has no file.
+        late.tercet("deliver", "--out", "out", "--timeout", "3", code=6)
         cluster["a1"].insist("policy", "set", "--geo", "adaptive", "--site-lost", "west")
         house.append(pay(A, B, 20, key=SECRET))
         house.tercet("deliver", "--out", "out", "--class", "city")
@@ -111,3 +115,6 @@ def trial(dir):
         (history,) = json.loads(run(cluster, "svc/trial", 6).stdout)["histories"]
         assert history["proven"] and house.balances()[B] == 220, history
         house.close(1)
+        late.node = remote
+        (late.dir / "out").rename(late.dir / "begun")
+        assert "give --begin" in late.tercet("deliver", "--out", "begun", "--class", "city", code=3)[1]

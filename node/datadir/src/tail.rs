@@ -112,3 +112,51 @@ pub fn of_own_log(log: &SegmentLog, epoch: Epoch, takeover: &Record) -> Tail {
 pub fn of_old_log(old: &OldLog, epoch: Epoch, takeover: &Record) -> Tail {
     if old.is_intact() { judge(old, epoch, takeover) } else { Tail::Unread }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::epoch::{Contact, Start};
+
+    /// The term and the tag of each record, from index 0.
+    impl Log for Vec<(u64, u8)> {
+        fn last_index(&self, _: u32) -> u64 {
+            self.len() as u64 - 1
+        }
+
+        fn point_at(&self, group: u32, index: u64) -> Option<LogPoint> {
+            self.record_at(group, index).map(|record| LogPoint { term: record.term, index })
+        }
+
+        fn record_at(&self, _: u32, index: u64) -> Option<LogRecord> {
+            let (term, tag) = *self.get(usize::try_from(index).ok()?)?;
+            Some(LogRecord { index, term, leader: 1, tag, payload: Default::default() })
+        }
+    }
+
+    #[test]
+    fn the_tail_begins_where_the_two_logs_may_have_parted() {
+        let last = LogPoint { term: 1, index: 2 };
+        let takeover = Record {
+            cluster_id: [7; 16],
+            follows: Epoch::FIRST,
+            made_at_us: 0,
+            survivors: Vec::new(),
+            lost_zones: Vec::new(),
+            left_out: Vec::new(),
+            groups: vec![Start { last, committed: 1, term: 1, voters: vec![5], contact: Contact::default() }],
+            losses: Vec::new(),
+            confirmed_by: Vec::new(),
+        };
+        let (blank, change) = ((1, TAG_BLANK), (1, TAG_MEMBERSHIP));
+        for (what, rest, expected) in [
+            ("the survivor has the change", vec![change, blank], Tail::Unanswered),
+            ("the change follows its log", vec![blank, change], Tail::Answered),
+            ("a later leader has replaced its last record", vec![(2, TAG_MEMBERSHIP)], Tail::Answered),
+            ("a record is not understood", vec![blank, (1, TAG_PROPOSAL)], Tail::Unread),
+        ] {
+            let log = [vec![blank, change], rest].concat();
+            assert_eq!(judge(&log, Epoch::FIRST, &takeover), expected, "{what}");
+        }
+    }
+}

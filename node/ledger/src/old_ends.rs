@@ -289,6 +289,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_end_that_any_reader_has_found_answered_stays_so() {
+        let read = |tail: old_end::Tail| OldEnd { tail: tail.into(), ..end(1, 5) };
+        let mut ends = vec![read(old_end::Tail::Unanswered)];
+        for tail in [old_end::Tail::Answered, old_end::Tail::Unanswered] {
+            assert_eq!(merge(&mut ends, &read(tail)).tail(), old_end::Tail::Answered);
+        }
+    }
+
     fn fenced(end: OldEnd) -> AbandonedHistory {
         AbandonedHistory { ends: vec![end], ..Default::default() }
     }

@@ -7,13 +7,16 @@ use tercet_proto::canonical::{BusinessDate, EntryHasher, EntryResult, chain, sha
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::{DurabilityClass, Entry};
+use tercet_storage::LogPoint;
 
 use super::support::{Replica, agreed, payment, register, request, settings, takeover};
-use crate::epoch::Epoch;
+use crate::epoch::{Contact, Epoch, Record, Start};
 use crate::ledger::{
     BalanceRow, Booking, Command, EntryOutcome, Head, LedgerError, Outcome, Preference, PreparedCommand,
     ProposalBuilder, ProposalHeader, Registered, Totals, entries_of,
 };
+use crate::placement::Policy;
+use crate::premises::holds_in_group;
 
 fn refused(outcome: Outcome) -> Refusal {
     match outcome {
@@ -589,6 +592,23 @@ fn a_journal_that_a_group_holds_is_made_known_again() {
 }
 
 /// After a takeover no append waits for the lost zones, until they are back. A late command of an earlier epoch must not end that.
+#[test]
+fn a_takeover_from_a_site_that_was_still_alone_is_not_presumed_to_hold_everything() {
+    for has_failed_back in [false, true] {
+        let mut replica = Replica::of_group(0);
+        let second = takeover(Epoch::FIRST);
+        let (last, contact) = (LogPoint { term: 1, index: 1 }, Contact::default());
+        let groups = vec![Start { last, committed: 1, term: 1, voters: vec![5], contact }];
+        let third = Record { groups, ..takeover(second.epoch()) };
+        replica.command(&Command::OpenEpoch(Box::new(second)));
+        if has_failed_back {
+            replica.command(&Command::CloseAlone { epoch: 2 });
+        }
+        replica.command(&Command::OpenEpoch(Box::new(third.clone())));
+        assert_eq!(holds_in_group(&replica.ledger, 0, &third, &Policy::default()), has_failed_back);
+    }
+}
+
 #[test]
 fn the_time_alone_ends_once_and_stays_ended() {
     let mut replica = Replica::of_group(0);
