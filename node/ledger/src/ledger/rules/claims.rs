@@ -5,6 +5,7 @@
 //! unless its request lists them; a claim of `references.rs` still counts.
 
 mod banks;
+mod ids;
 pub(crate) mod left_out;
 mod names;
 
@@ -17,6 +18,7 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use self::banks::{Bank, Spelling, banks};
+use self::ids::{Ids, row_number};
 use self::names::Names;
 use super::claim_chain::{Chain, Claimant, content};
 use super::references::{Obstacle, Resolved, linked_claim, payer_claim, posted_marker};
@@ -36,32 +38,6 @@ const COMPARED: usize = 8;
 const PAIRS_MAX: usize = 64;
 /// Ends the name of a [`row_number`], where that of a TxId ends with whether there is a UETR.
 const BY_NUMBER: u8 = 2;
-
-/// The references that an entry has given, without `NOTPROVIDED`.
-#[derive(Clone, Copy, Default)]
-struct Ids<'a> {
-    instruction: Option<&'a str>,
-    end_to_end: Option<&'a str>,
-    transaction: Option<&'a str>,
-    uetr: Option<&'a str>,
-}
-
-impl<'a> Ids<'a> {
-    fn stated_by(entry: &EntryView<'a>) -> Self {
-        let mut ids = Self::default();
-        for reference in entry.references().filter(|it| payment::is_given(it.text)) {
-            // The numbers of the fields in `References`.
-            match reference.tag {
-                2 => ids.instruction = Some(reference.text),
-                3 => ids.end_to_end = Some(reference.text),
-                4 => ids.transaction = Some(reference.text),
-                6 => ids.uetr = Some(reference.text),
-                _ => {}
-            }
-        }
-        ids
-    }
-}
 
 /// What is done with one name.
 #[derive(Clone, Copy)]
@@ -345,13 +321,6 @@ impl Inquiry<'_> {
             _ => Ok(()),
         }
     }
-}
-
-/// What is left of a row's id if a spreadsheet takes it for a number and saves the file again. None: it is no number, or a UETR names
-/// the row.
-fn row_number(facts: Facts, id: &str) -> Option<&str> {
-    let is_number = facts.form == Form::Row && !facts.has_uetr && id.bytes().all(|it| it.is_ascii_digit());
-    is_number.then(|| id.trim_start_matches('0'))
 }
 
 /// The facts that an entry's key and date tell.
