@@ -24,7 +24,6 @@ use super::decide::{Decisions, transaction_named, was_passed_over};
 use super::deliveries::is_plan;
 use super::leave::{Flags, Lost, is_same_decision, spare, tell_apart, without};
 use super::order::Order;
-use super::outcome::is_rejection;
 use super::output::{Event, Output};
 use super::sources::{Replayed, inherited_decisions, left_in_old_logs, left_out, lost_records};
 use super::survey::entries_and_plans;
@@ -136,18 +135,17 @@ impl<'a> Run<'a> {
             return Ok(Vec::new());
         }
         let (earlier, mut entries) = (&self.recorded[owner], Vec::new());
-        let inherited = inherited_decisions(&self.all[owner], self.branches);
-        let own = without(earlier, &inherited);
         for branch in self.branches.iter().filter(|branch| self.is_booked_for(owner, branch)) {
+            let earlier = &without(earlier, &self.inherited(branch));
             for old in entries_and_plans(&branch.groups) {
                 let old = old?;
                 let is_meant = |lost: &Lost| !is_plan(&old) || leave.contains(&lost.name);
                 let lost = Some(Lost::from(&old)).filter(is_meant);
-                let earlier = if is_rejection(&old.entry) { &own } else { earlier };
                 entries.extend(lost.filter(|lost| self.flags.add_to(earlier, lost)));
             }
         }
         let mut decisions = self.flags.decisions(&entries, reason);
+        let inherited = inherited_decisions(&self.all[owner], self.branches, u64::MAX);
         decisions.iter_mut().for_each(|new| tell_apart(new, &inherited));
         let is_new = |name: &String| {
             leave.iter().any(|pattern| names_change(pattern, name))
@@ -158,6 +156,10 @@ impl<'a> Run<'a> {
             decisions.push(Left { entries, reason: reason.clone(), ..Default::default() });
         }
         Ok(decisions)
+    }
+
+    fn inherited(&self, branch: &Replayed<'_>) -> Vec<Left> {
+        inherited_decisions(&self.all[branch.source.owner], self.branches, branch.source.epoch.number)
     }
 
     /// All decisions about a history.
@@ -246,7 +248,7 @@ impl<'a> Run<'a> {
             } else {
                 self.left(branch.source.owner)
             },
-            inherited: inherited_decisions(&self.all[branch.source.owner], self.branches),
+            inherited: self.inherited(branch),
             is_dropped: self.all[branch.source.owner].has_target() && !self.order.after_target,
             ..Default::default()
         }

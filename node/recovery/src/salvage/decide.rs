@@ -37,6 +37,9 @@ pub(super) const AFTER_TARGET: &str =
 
 const HELD_BACK: &str = "a later history has it, too, and there it is undecided or left out";
 
+const LEFT_EARLIER: &str =
+    "an entry with this key was left out of an earlier epoch, and this one was booked after that";
+
 const BOOKED_AGAIN: &str = "it is to be left out, but it has been booked again. Undo it with `tercet reverse` or `tercet hold void`, unless it is owed";
 
 const CHANGED_AGAIN: &str =
@@ -63,7 +66,7 @@ pub(super) struct Decisions {
     pub(super) leave: Vec<Left>,
     /// Those of them that are about an earlier history. Only its own salvage asks about what is booked again, and can record the answer.
     pub(super) of_earlier: Vec<Left>,
-    /// Those that a restore's history has inherited. Its tombstones have come from them, so they never mean that one is left out.
+    /// Those that were made about an earlier epoch of a restore's history. There, a name may have meant another entry.
     pub(super) inherited: Vec<Left>,
     /// A restore has dropped these entries on purpose, and nobody has asked for them.
     pub(super) is_dropped: bool,
@@ -142,11 +145,21 @@ impl Decisions {
         actions
     }
 
-    fn of_line(&self, line @ Line { old, verdict }: &Line) -> Action {
-        if verdict.is_in_force && is_rejection(&old.entry) && !self.inherited.is_empty() {
-            let leave = without(&self.leave, &self.inherited);
-            return Self { leave, inherited: Vec::new(), ..self.clone() }.of_line(line);
+    /// An inherited decision can raise a question, and answers none.
+    fn of_line(&self, line: &Line) -> Action {
+        let (action, old) = (self.by_decisions(line), &line.old);
+        if action != Action::Leave || self.inherited.is_empty() {
+            return action;
         }
+        match (Self { leave: without(&self.leave, &self.inherited), ..self.clone() }).by_decisions(line) {
+            Action::Book(_) if !is_step(&old.entry) && !is_rejection(&old.entry) => {
+                ask(old, LEFT_EARLIER, "--accept")
+            }
+            own => own,
+        }
+    }
+
+    fn by_decisions(&self, Line { old, verdict }: &Line) -> Action {
         let (lost, is_present) = (Lost::from(old), verdict.now == Now::Present);
         let (is_accepted, is_named) = (self.accepts(old), self.flags.accepts_by_name(&lost.name));
         let is_there = verdict.is_moot || is_present && verdict.why.is_none();

@@ -231,7 +231,7 @@ pub(super) fn left_out(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<Le
 /// Those decisions that the replayed logs have.
 pub(super) fn left_in_old_logs(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<Left> {
     let mut decisions = decisions_about(lost_records(history, replayed));
-    decisions.extend(inherited_decisions(history, replayed));
+    decisions.extend(inherited_decisions(history, replayed, u64::MAX));
     decisions
 }
 
@@ -239,11 +239,12 @@ fn decisions_about<'r>(histories: impl Iterator<Item = &'r v1::AbandonedHistory>
     histories.flat_map(|history| &history.salvage).flat_map(|report| report.left.clone()).collect()
 }
 
-/// A restore's history includes those that its cluster had abandoned behind the cut, and so the decisions about them.
-pub(super) fn inherited_decisions(history: &Abandoned, replayed: &[Replayed<'_>]) -> Vec<Left> {
+/// A restore's history includes those that its cluster had abandoned behind the cut, and so the decisions about them. These
+/// are about the epochs before `epoch`.
+pub(super) fn inherited_decisions(history: &Abandoned, replayed: &[Replayed<'_>], epoch: u64) -> Vec<Left> {
     let own = &history.stored;
     let is_included = |lost: &&v1::AbandonedHistory| {
-        own.restore.is_some() && lost.cluster_id == own.cluster_id && lost.epoch >= own.epoch
+        own.restore.is_some() && lost.cluster_id == own.cluster_id && (own.epoch..epoch).contains(&lost.epoch)
     };
     let recorded = replayed.iter().flat_map(|branch| &branch.groups).flat_map(History::abandoned);
     decisions_about(recorded.filter(is_included))

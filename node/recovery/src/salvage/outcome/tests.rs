@@ -402,6 +402,8 @@ fn what_must_not_be_booked_uses_up_its_key_and_only_its_name_takes_that_back() {
         (&left, Some(&paid), Decisions { flags: flags("j:p"), ..leave("j:p") }, "Leave"),
         // The restored backup is older than the takeover, and has the payment that was left out after it.
         (&left, Some(&paid), Decisions { inherited: leave("j:p").leave, ..leave("j:p") }, "ask "),
+        // That --leave may only have said that the journal has the payment in another session.
+        (&paid, None, Decisions { inherited: leave("j:p").leave, ..leave("j:p") }, "ask --accept"),
         // Another epoch has a line with this name, for which the `--accept` is meant.
         (&denied, Some(&paid), Decisions { flags: flags("j:p"), ..leave("j:p") }, "Leave"),
         (&paid, Some(&paid), Decisions { of_earlier: leave("j:p").leave, ..leave("j:p") }, "Present"),
