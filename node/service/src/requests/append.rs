@@ -37,7 +37,7 @@ pub use self::create::create_journal;
 use self::dispatch::{field_of_level_six, takes_checked_path};
 use self::receipts::receipts;
 pub use self::system::append_to_system;
-use super::permission;
+use super::permission::{self, RoleCheck};
 use super::reader::look_up_in_turn;
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
@@ -83,6 +83,7 @@ pub(super) struct Admitted {
     is_checked: bool,
     /// Whether it has a VOID or an ACCOUNT entry, and its author is no clearing operator.
     is_restricted: bool,
+    role_check: Option<RoleCheck>,
     prepared: Arc<PreparedCommand>,
     bytes: usize,
     _permit: Permit,
@@ -95,6 +96,7 @@ impl Admitted {
         caller: &Caller,
         request: v1::AppendRequest,
     ) -> Result<Self, Refusal> {
+        let role_check = RoleCheck::of(service, caller.author.as_ref(), &request.journal);
         if caller.hops > 0 {
             permission::ensure_within_role(service, caller.author(), &request)?;
         }
@@ -106,8 +108,7 @@ impl Admitted {
             service.ensure_level(conversion::LEVEL, field)?;
         }
         let has = |kind| request.entries.iter().any(|entry| entry.kind() == kind);
-        let is_restricted = (has(Kind::Void) || has(Kind::Account))
-            && permission::is_restricted(service, caller.author(), &request.journal);
+        let is_restricted = (has(Kind::Void) || has(Kind::Account)) && role_check.is_some();
         let is_mark = |entry: &v1::Entry| entry.kind() == Kind::Note && entry.key.starts_with(AS_WRITER);
         if has(Kind::Account) && (is_restricted || request.entries.iter().any(is_mark)) {
             service.ensure_level(conversion::LEVEL, "account")?;
@@ -125,11 +126,17 @@ impl Admitted {
             is_attempted: false,
             is_checked,
             is_restricted,
+            role_check,
             prepared,
             bytes,
             _permit,
             geo_share: None,
         })
+    }
+
+    /// The check of its author's role, if this leader has to repeat that.
+    fn outdated_check(&self, group: &Group) -> Option<&RoleCheck> {
+        self.role_check.as_ref().filter(|check| check.is_outdated(group))
     }
 
     pub(super) fn len_bytes(&self) -> usize {
@@ -243,9 +250,16 @@ fn bytes_in_work(request: &v1::AppendRequest, prepared: &PreparedCommand) -> usi
 async fn append_here(
     service: &Service,
     group: &Arc<Group>,
-    Admitted { request, is_restricted, .. }: &Admitted,
+    admitted @ Admitted { request, is_restricted, .. }: &Admitted,
     prepared: Arc<PreparedCommand>,
 ) -> Local<v1::AppendResponse> {
+    if let Some(check) = admitted.outdated_check(group) {
+        match Box::pin(check.repeat(service, group, request)).await {
+            Ok(()) => {}
+            Err(NoReadPoint::NotLeader(_)) => return Local::NotLeader,
+            Err(NoReadPoint::Refused(refusal)) => return Local::Refused(refusal),
+        }
+    }
     let refusal = match ensure_allowed(group, &prepared).await {
         Ok(()) => match propose_here(service, group, request, prepared, *is_restricted).await {
             Local::Refused(refusal) => refusal,

@@ -3,6 +3,8 @@
 //! Invariant: whatever settlement reads as an operator's record, or draws money from, needs the role `clearing-operator`; whoever may not
 //! post a hold may not void it; a `deliverer` appends the notes of delivery's progress, and nothing else.
 
+use std::sync::Arc;
+
 use tercet_ledger::access::Act;
 use tercet_ledger::records::{is_delivery_key, is_reserved_key, resembles_reserved_key};
 use tercet_proto::canonical::EntryView;
@@ -14,6 +16,8 @@ use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 
+use super::route::REQUEST_TIMEOUT;
+use crate::raft::group::{Group, NoReadPoint};
 use crate::replica::Replica;
 
 /// Maximum number of entries whose accounts are looked up while the ledger is locked.
@@ -72,6 +76,38 @@ pub fn ensure_within_role(
             Err(Refusal::new(Reason::PermissionDenied, "", why))
         }
         _ => Ok(()),
+    }
+}
+
+/// How much a node knew when it checked the role of an author who is no clearing operator.
+pub(super) struct RoleCheck {
+    author: Arc<str>,
+    /// That of the last entry that it had applied in the journal's group.
+    term: u64,
+}
+
+impl RoleCheck {
+    /// None: the author may do anything that depends on the journal's accounts.
+    pub(super) fn of(replica: &Replica, author: Option<&Arc<str>>, journal: &str) -> Option<Self> {
+        let author = author.filter(|author| is_restricted(replica, author, journal))?.clone();
+        let applied = replica.group_or_zero(journal).and_then(|group| group.state().ledger().applied());
+        Some(Self { author, term: applied.map_or(0, |(term, _)| term) })
+    }
+
+    /// Whether a former leader may have declared or reserved an account of which the check did not know.
+    pub(super) fn is_outdated(&self, group: &Group) -> bool {
+        self.term != group.leadership().borrow().term
+    }
+
+    /// Checks again, once this leader has applied what its predecessors have acknowledged.
+    pub(super) async fn repeat(
+        &self,
+        replica: &Replica,
+        group: &Group,
+        request: &v1::AppendRequest,
+    ) -> Result<(), NoReadPoint> {
+        group.linearizable_point(None, REQUEST_TIMEOUT).await?;
+        ensure_within_role(replica, &self.author, request).map_err(NoReadPoint::Refused)
     }
 }
 

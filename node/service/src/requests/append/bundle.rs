@@ -239,12 +239,14 @@ async fn propose(
 
 /// Whether the leader's checks say nothing about this request in particular. They are made once for consecutive ones of this kind.
 fn is_plain(group: &Group, one: &Admitted) -> bool {
-    !one.is_checked && group.class_of(&one.prepared) == Class::City
+    !one.is_checked && one.outdated_check(group).is_none() && group.class_of(&one.prepared) == Class::City
 }
 
 /// Whether a request passes the leader's checks, and needs no further ones.
 async fn may_join(group: &Arc<Group>, one: &Admitted) -> bool {
-    !one.is_checked && ensure_allowed(group, &one.prepared).await.is_ok()
+    !one.is_checked
+        && one.outdated_check(group).is_none()
+        && ensure_allowed(group, &one.prepared).await.is_ok()
 }
 
 /// The entries that the links of a bundle name. They are read together, because the holds of many POSTs lie in the same proposals.
