@@ -382,7 +382,12 @@ impl Judge {
             dates.filter(|_| own.is_none() && !holders.is_unreadable).map(|dates| dates.open.clone());
         let verdict = if matches!(old.then, Recorded::Refused { .. }) {
             let is_final = old.may_be_known() && (may_get_tombstone(&old.entry) || is_rejection(&old.entry));
-            let conflict = self.of_refused(old, holders).filter(|_| !is_timeout(&old.entry));
+            let conflict = match dates.filter(|_| is_rejection(&old.entry)) {
+                // A rejection counts even if a cut-off has refused its NOTE.
+                Some(dates) => Some(self.of_rejection(old, dates, holders, false))
+                    .filter(|verdict| verdict.outcomes.is_some() && old.may_be_known()),
+                None => self.of_refused(old, holders).filter(|_| !is_timeout(&old.entry)),
+            };
             conflict.or_else(|| (is_final && free_on.is_some()).then(|| Verdict::new(Now::New, None)))?
         } else {
             self.compare(old, dates, holders)?

@@ -153,8 +153,12 @@ fn a_rejection_comes_back_and_is_never_taken_for_its_payment() {
     let (paid, lifted) = (booked(pay(MESSAGE, "M", 5)), booked(pay(&second, "M", 5)));
     let (rejected, again) = (rejection(MESSAGE, "AM05"), rejection(MESSAGE, "RC01"));
     let undone = v1::StoredEntry { undone: Some(v1::Undone { by_seq: 9, left: Vec::new() }), ..paid.clone() };
+    let after_cut_off = refused(rejected.entry.clone().unwrap());
     for (then, now, expected) in [
         (vec![&rejected], vec![], "New".to_owned()),
+        (vec![&after_cut_off], vec![], "New".into()),
+        (vec![&after_cut_off], vec![&paid], "Conflict".into()),
+        (vec![&after_cut_off], vec![&undone], String::new()),
         (vec![&rejected], vec![&rejected], "Present".into()),
         (vec![&rejected], vec![&again], "moot".into()),
         (vec![&rejected], vec![&paid], "Conflict".into()),
