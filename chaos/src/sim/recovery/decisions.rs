@@ -170,6 +170,11 @@ impl Recovery<'_> {
     ) -> Result<(), Unmet> {
         let Pending { entry: name, why, flag, .. } = question;
         if let Some((session, step)) = step_of(question) {
+            // A lost PREPARED may wait behind an earlier question.
+            let prepared = By::Key(format!("settle-{session}-CNY-prepared"));
+            if step > Step::Prepare && once::get(&self.connect(), JOURNAL, prepared).await.is_err() {
+                return Ok(());
+            }
             if step > Step::Close && self.notes.repeated.insert(name.clone()) {
                 self.count("steps repeated by hand");
                 return Box::pin(self.settle(session, step, true)).await;
