@@ -165,12 +165,12 @@ impl Recovery<'_> {
         !restricted.is_empty()
     }
 
-    /// The clearing machine is lost together with the cluster's nodes in two of three cases.
+    /// The clearing machine is lost together with the cluster's nodes in two of three cases, and always with a city that went on alone.
     pub(super) fn interrupt_clearing(&mut self) -> Result<(), Unmet> {
         self.clearing.is_cut_off = false;
         self.clearing.must_ask = true;
         self.notes.forget_steps();
-        if self.rng.random_ratio(2, 3) {
+        if self.rng.random_ratio(2, 3) || self.promises.is_misled {
             self.clearing.outbox += 1;
             self.count("outboxes lost");
             let standby = self.folder.join(STANDBY);

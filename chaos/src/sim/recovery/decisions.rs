@@ -183,7 +183,8 @@ impl Recovery<'_> {
                 self.correct_transfers(session).await?;
             }
         } else if why.contains("has given their numbers to other files") {
-            if self.script.mishap != Mishap::CityGoesOnAlone {
+            // A restore can drop a delivery that no bank has collected, whose numbers are then given again.
+            if self.script.mishap != Mishap::CityGoesOnAlone && !self.is_restored {
                 return Err(format!("question: only a false statement explains {name}: {why}"));
             }
             self.have_credits_compared();

@@ -72,7 +72,7 @@ impl Recovery<'_> {
             self.trade(1, Geo).await;
             self.clearing.is_cut_off = false;
             Box::pin(self.work_and_settle(4)).await?;
-            if self.rng.random() {
+            if self.rng.random_ratio(7, 8) {
                 Box::pin(self.pay_anyhow()).await?;
                 Box::pin(self.deliver()).await?;
             }
