@@ -80,6 +80,9 @@ def trial(dir):
         shutil.copytree(house.dir / "out", house.dir / "standby")
         late = Desk(cluster["a1"], dir, "late", named(A, B), flags=())
         late.append(pay(A, B, 3))
+        idle = Desk(cluster["a1"], dir, "idle", named(A, B), flags=())
+        idle.append(pay(A, B, 4))
+        idle.tercet("deliver", "--out", "out")
         cluster.cut_lines(True)
         # Its first plan waits for the remote site, so this outbox has been begun, and has no file.
         late.tercet("deliver", "--out", "out", "--timeout", "3", code=6)
@@ -115,6 +118,7 @@ def trial(dir):
         (history,) = json.loads(run(cluster, "svc/trial", 6).stdout)["histories"]
         assert history["proven"] and house.balances()[B] == 220, history
         house.close(1)
-        late.node = remote
+        late.node = idle.node = remote
+        assert "--last-file" in idle.tercet("deliver", "--out", "out", "--class", "city", code=3)[1], "another outbox may have gone on"
         (late.dir / "out").rename(late.dir / "begun")
         assert "give --begin" in late.tercet("deliver", "--out", "begun", "--class", "city", code=3)[1]
