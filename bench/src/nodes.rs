@@ -5,7 +5,6 @@
 
 mod counters;
 mod in_process;
-mod process;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -25,7 +24,7 @@ use crate::machine::mebibytes;
 
 pub(crate) use counters::{LogCounters, metrics_page};
 pub(crate) use in_process::InProcess;
-pub(crate) use process::{Processes, TOPOLOGY_FILE};
+pub(crate) use tercet_testbed::processes::{Processes, TOPOLOGY_FILE};
 pub(crate) use usage::{Usage, bytes_below, cpu_seconds_with_children, ticks_per_second};
 
 /// Nodes of the default topology.
@@ -48,9 +47,11 @@ impl Nodes {
     /// The use of CPU and memory so far by each process on this machine: name and usage.
     pub(crate) fn usage(&self) -> Result<Vec<(String, Usage)>> {
         match self {
-            Self::Processes(processes) => {
-                processes.running.keys().map(|name| Ok((name.clone(), processes.usage(name)?))).collect()
-            }
+            Self::Processes(processes) => processes
+                .running
+                .keys()
+                .map(|name| Ok((name.clone(), Usage::of(processes.pid(name)?)?)))
+                .collect(),
             Self::InProcess(_) => Ok(vec![("all five and the load".into(), Usage::of(std::process::id())?)]),
             Self::Elsewhere => Ok(Vec::new()),
         }

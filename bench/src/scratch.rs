@@ -17,15 +17,6 @@ use crate::progress::say;
 /// What the names of all scratch directories begin with. Nothing else in the directory of a run may be taken for one.
 pub(crate) const PREFIX: &str = "tercet-bench-";
 
-/// Lines of a program's output that an error quotes.
-const QUOTED_LINES: usize = 5;
-
-/// The last lines of a program's output, for an error.
-pub(crate) fn last_lines(output: &str) -> String {
-    let lines: Vec<&str> = output.lines().collect();
-    lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n")
-}
-
 /// Makes a new directory below `dir`, named after the work in it, and removed when it is dropped.
 pub(crate) fn below(dir: &Path, work: &str) -> Result<TempDir> {
     let prefix = format!("{PREFIX}{work}-");
@@ -106,11 +97,5 @@ mod tests {
         // Regression: the output of a node that had ended before it made its directory was removed, and an error named it.
         std::fs::write(at("start/a1.log"), "no descriptors left").unwrap();
         assert!(remove_data(scratch.path()).unwrap());
-    }
-
-    #[test]
-    fn errors_quote_the_end_of_the_output() {
-        assert_eq!(last_lines("1\n2\n3\n4\n5\n6\n"), "2\n3\n4\n5\n6");
-        assert_eq!(last_lines("1"), "1");
     }
 }

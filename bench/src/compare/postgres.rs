@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use tercet_program::loopback::free_address;
+use tercet_testbed::child::last_lines;
 use tokio::process::Command;
 
 use super::servers::{Servers, find, version as version_of};
 use super::turn::{Logged, Loop, Turn};
-use crate::scratch::last_lines;
 
 const PROGRAMS: [&str; 5] = ["initdb", "postgres", "pg_basebackup", "psql", "pgbench"];
 /// Debian has the programs of each version in a directory below this one, and not on the PATH.

@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process};
-use tercet_testbed::child::{Child, Nursery, describe};
-
-use crate::scratch::last_lines;
+use tercet_testbed::child::{Child, Nursery, describe, last_lines};
 
 /// How long servers may take until they serve, and one attempt to find out.
 const START_PATIENCE: Duration = Duration::from_secs(60);

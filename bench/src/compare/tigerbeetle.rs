@@ -16,11 +16,11 @@ use clap::ValueEnum;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tercet_program::loopback::free_address;
+use tercet_testbed::child::last_lines;
 
 use super::servers::{Servers, find, is_at_least};
 use super::turn::{Logged, Loop, Turn};
 use crate::machine::gibibytes;
-use crate::scratch::last_lines;
 
 /// The transfers that fit into one request.
 pub(super) const BATCH_MAX: usize = 8_189;

@@ -114,7 +114,7 @@ impl Cluster {
 
     /// A node's use of CPU and memory since it was started.
     pub(super) fn usage(&self, name: &str) -> Result<Usage> {
-        self.nodes.usage(name)
+        Usage::of(self.nodes.pid(name)?)
     }
 
     /// An error if a node that should run has ended.

@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
+use tercet_testbed::child::last_lines;
 use tercet_testbed::program::find_tercet;
 
 use crate::bed::{Bed, BedArgs};
-use crate::scratch::{self, last_lines};
+use crate::scratch;
 
 /// The program, and a directory for the files that it is given.
 pub(super) struct Program {

@@ -258,11 +258,26 @@ pub fn describe(status: ExitStatus) -> String {
     }
 }
 
+/// Lines of a program's output that an error quotes.
+const QUOTED_LINES: usize = 5;
+
+/// The last lines of a program's output, for an error.
+pub fn last_lines(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().collect();
+    lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use std::ffi::OsStr;
 
     use super::*;
+
+    #[test]
+    fn errors_quote_the_end_of_the_output() {
+        assert_eq!(last_lines("1\n2\n3\n4\n5\n6\n"), "2\n3\n4\n5\n6");
+        assert_eq!(last_lines("1"), "1");
+    }
 
     /// Regression: who had exported TERCET_CERTS, as the documents advise, could not start nodes without TLS. They took it from their
     /// parent, found no certificate of their own there, and ended.

@@ -8,5 +8,7 @@ pub mod metrics;
 pub mod oracle;
 pub mod owned;
 pub mod pki;
+#[allow(missing_docs)]
+pub mod processes;
 pub mod program;
 pub mod proxy;

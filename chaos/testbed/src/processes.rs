@@ -1,38 +1,38 @@
-//! Nodes as real processes that end with the benchmark.
+//! The nodes of one cluster as real processes, by their names.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use tercet_proto::topology::Topology;
-use tercet_testbed::launcher::{Launcher, NodeConfig, NodeError, NodeProcess, write_topology};
-use tercet_testbed::pki::Pki;
 
-use super::Usage;
-use crate::scratch::last_lines;
+use crate::child::last_lines;
+use crate::launcher::{Launcher, NodeConfig, NodeError, NodeProcess, write_topology};
+use crate::pki::Pki;
 
 /// The topology file that all nodes share, unless each has its own.
-pub(crate) const TOPOLOGY_FILE: &str = "topology.toml";
+pub const TOPOLOGY_FILE: &str = "topology.toml";
 
 /// The `tercet serve` processes of a topology, with their data and output below one directory. Dropping it kills them.
-pub(crate) struct Processes {
+#[derive(Debug)]
+pub struct Processes {
     /// The topology, with the nodes' own addresses.
-    pub(crate) topology: Topology,
-    pub(crate) dir: PathBuf,
-    pub(crate) running: BTreeMap<String, NodeProcess>,
-    pub(super) launcher: Launcher,
+    pub topology: Topology,
+    pub dir: PathBuf,
+    pub running: BTreeMap<String, NodeProcess>,
+    pub launcher: Launcher,
 }
 
 impl Processes {
     /// Starts no node yet. With `pki` the nodes will speak TLS.
-    pub(crate) fn new(topology: &Topology, tercet: &Path, dir: &Path, pki: Option<Pki>) -> Result<Self> {
+    pub fn new(topology: &Topology, tercet: &Path, dir: &Path, pki: Option<Pki>) -> Result<Self> {
         let harness = std::env::current_exe().context("finding this executable")?;
         let launcher = Launcher::new(harness, tercet.to_owned(), pki)?;
         Ok(Self { topology: topology.clone(), dir: dir.to_owned(), running: BTreeMap::new(), launcher })
     }
 
     /// Starts all voters of the topology. `flags` are more arguments for `tercet serve`.
-    pub(crate) fn start(
+    pub fn start(
         topology: &Topology,
         tercet: &Path,
         dir: &Path,
@@ -50,7 +50,7 @@ impl Processes {
     }
 
     /// Starts a node with a topology file of the directory. The output of its earlier runs is kept.
-    pub(crate) fn start_node(&mut self, name: &str, topology_file: &str, flags: &[String]) -> Result<()> {
+    pub fn start_node(&mut self, name: &str, topology_file: &str, flags: &[String]) -> Result<()> {
         // The voters share this machine's cores, so one worker per core in each runtime would only make them compete.
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let workers = (cores / self.topology.voters().count().max(1)).max(1);
@@ -69,22 +69,21 @@ impl Processes {
     }
 
     /// Removes a node from those that run, so that the caller can end it.
-    pub(crate) fn take(&mut self, name: &str) -> Result<NodeProcess> {
+    pub fn take(&mut self, name: &str) -> Result<NodeProcess> {
         self.running.remove(name).with_context(|| format!("node {name} does not run"))
     }
 
     /// Kills a node, as a power cut would, and waits until it is gone.
-    pub(crate) fn kill(&mut self, name: &str) -> Result<()> {
+    pub fn kill(&mut self, name: &str) -> Result<()> {
         Ok(self.take(name)?.child.kill()?)
     }
 
-    /// A node's use of CPU and memory since it was started.
-    pub(crate) fn usage(&self, name: &str) -> Result<Usage> {
-        Usage::of(self.running.get(name).with_context(|| format!("node {name} does not run"))?.child.pid())
+    pub fn pid(&self, name: &str) -> Result<u32> {
+        Ok(self.running.get(name).with_context(|| format!("node {name} does not run"))?.child.pid())
     }
 
     /// Fails if a node has ended by itself, and quotes the end of its output.
-    pub(crate) fn check(&mut self) -> Result<()> {
+    pub fn check(&mut self) -> Result<()> {
         self.running.values_mut().try_for_each(NodeProcess::check).map_err(|error| match &error {
             // Nothing may have been written.
             NodeError::Exited { log, .. } => {
@@ -95,18 +94,18 @@ impl Processes {
     }
 
     /// Asks all nodes to stop at the same time; otherwise followers that lost their leader would begin an election.
-    pub(crate) fn ask_to_stop(&mut self) -> Result<()> {
+    pub fn ask_to_stop(&mut self) -> Result<()> {
         self.check()?;
         Ok(self.running.values_mut().try_for_each(|node| node.child.terminate())?)
     }
 
-    pub(super) fn stop(mut self) -> Result<()> {
+    pub fn stop(mut self) -> Result<()> {
         self.ask_to_stop()?;
         Ok(self.running.values_mut().try_for_each(NodeProcess::wait_for_stop)?)
     }
 
     /// The address of a node's metrics page.
-    pub(super) fn metrics(&self, name: &str) -> Option<String> {
+    pub fn metrics(&self, name: &str) -> Option<String> {
         self.topology.node(name)?.metrics.clone()
     }
 }
