@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use tercet_testbed::child::Nursery;
+use tercet_testbed::child::{Nursery, Start};
 use tercet_testbed::launcher::{Launcher, NodeConfig};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -35,7 +35,7 @@ fn is_running(pid: u32) -> bool {
 #[test]
 fn children_run_pause_and_end() {
     let dir = tempfile::tempdir().unwrap();
-    let nursery = Nursery::new(launcher()).unwrap();
+    let nursery = Nursery::new(Start::Through(launcher())).unwrap();
     let log = dir.path().join("log");
     let arguments = ["-c".into(), "echo started; exec sleep 600".into()];
     let mut child = nursery.start("sleeper", Path::new("/bin/sh"), &arguments, &[], &log).unwrap();
@@ -61,7 +61,7 @@ fn children_run_pause_and_end() {
 #[test]
 fn a_program_that_cannot_be_started_ends_at_once() {
     let dir = tempfile::tempdir().unwrap();
-    let nursery = Nursery::new(launcher()).unwrap();
+    let nursery = Nursery::new(Start::Through(launcher())).unwrap();
     let log = dir.path().join("log");
     let mut child = nursery.start("nothing", Path::new("/nonexistent/program"), &[], &[], &log).unwrap();
     let status = child.wait_or_kill(PATIENCE).unwrap().unwrap();
@@ -81,7 +81,8 @@ fn a_node_gets_only_the_flags_of_all_releases_and_its_exit_is_reported() {
         environment: vec![("CODE", "3".into())],
         wrapper: vec!["/bin/sh".into(), "-c".into(), "echo $0 $*; exit $CODE".into()],
     };
-    let mut node = Launcher::new(launcher(), "tercet".into(), None).unwrap().start(&config).unwrap();
+    let mut node =
+        Launcher::new(Start::Through(launcher()), "tercet".into(), None).unwrap().start(&config).unwrap();
     let error = node.wait_for_stop().unwrap_err().to_string();
     assert!(error.starts_with("node a1 stopped with exit status: 3; see "), "{error}");
     assert!(node.check().unwrap_err().to_string().starts_with("node a1 ended by itself"));
@@ -108,7 +109,7 @@ fn children_die_with_a_parent_that_is_killed() {
 
 #[test]
 fn a_child_whose_parent_is_gone_already_does_not_start() {
-    let output = Command::new(launcher())
+    let output = Command::new(Start::Through(launcher()))
         .args(["child", "--parent", "1", "--", "/bin/sleep", "600"])
         .output()
         .unwrap();

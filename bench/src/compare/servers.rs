@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process};
-use tercet_testbed::child::{Child, Nursery, describe, last_lines};
+use tercet_testbed::child::{Child, Nursery, Start, describe, last_lines};
 
 /// How long servers may take until they serve, and one attempt to find out.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -71,7 +71,7 @@ impl Servers {
 
     fn ended_by(signal: Signal) -> Result<Self> {
         let launcher = std::env::current_exe().context("finding this executable")?;
-        Ok(Self { running: Vec::new(), nursery: Nursery::new(launcher)?, signal })
+        Ok(Self { running: Vec::new(), nursery: Nursery::new(Start::Through(launcher))?, signal })
     }
 
     /// Starts a server, with its output in a file of `dir`.

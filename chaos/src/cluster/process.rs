@@ -26,7 +26,7 @@ use tercet_proto::client::{Client, ClientError, ClientOptions};
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1;
-use tercet_testbed::child::describe;
+use tercet_testbed::child::{Start, describe};
 use tercet_testbed::launcher::{Exit, Launcher, NodeConfig, NodeError, NodeProcess, write_topology};
 use tercet_testbed::pki::Pki;
 
@@ -174,7 +174,7 @@ impl ProcessCluster {
         let pki = plan.tls.then(|| make_certificates(&for_clients, &options)).transpose();
         let pki = pki.map_err(|error| ClusterError::io("certificates", &error))?;
         let observer = observer(&real, pki.as_ref())?;
-        let launcher = Launcher::new(options.launcher, options.tercet, pki)
+        let launcher = Launcher::new(Start::Through(options.launcher), options.tercet, pki)
             .map_err(|error| ClusterError::io("the launcher", &error))?;
         let cluster = Self { nodes, launcher, network, packets, members, observer };
         for node in &cluster.nodes {

@@ -66,9 +66,18 @@ fn die_with(parent: u32) -> io::Result<()> {
 /// Starts children, all from one thread. Drop all children first, otherwise the kernel kills them when this thread ends.
 #[derive(Debug)]
 pub struct Nursery {
-    launcher: PathBuf,
+    start: Start,
     orders: Option<mpsc::Sender<Order>>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// How children are started.
+#[derive(Debug)]
+pub enum Start {
+    /// Through an executable with the subcommand [`CHILD_COMMAND`].
+    Through(PathBuf),
+    /// Directly, in this folder. For a test, whose executable has no such subcommand: the children survive if it is killed.
+    InFolder(PathBuf),
 }
 
 struct Order {
@@ -77,11 +86,9 @@ struct Order {
 }
 
 impl Nursery {
-    /// `launcher`: an executable with the subcommand [`CHILD_COMMAND`].
-    ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn new(launcher: PathBuf) -> io::Result<Self> {
+    pub fn new(start: Start) -> io::Result<Self> {
         let (orders, arriving) = mpsc::channel::<Order>();
         let thread = std::thread::Builder::new().name("nursery".into()).spawn(move || {
             for mut order in arriving {
@@ -93,7 +100,7 @@ impl Nursery {
                 }
             }
         })?;
-        Ok(Self { launcher, orders: Some(orders), thread: Some(thread) })
+        Ok(Self { start, orders: Some(orders), thread: Some(thread) })
     }
 
     /// Starts `program`; its output is appended to `log`. `environment` is added to that of this process, without the settings for
@@ -110,20 +117,31 @@ impl Nursery {
         log: &Path,
     ) -> io::Result<Child> {
         let log_file = std::fs::OpenOptions::new().create(true).append(true).open(log)?;
-        let mut command = Command::new(&self.launcher);
-        command.args([CHILD_COMMAND, "--parent", &std::process::id().to_string(), "--"]);
+        let mut command = self.start.command(program);
         set_environment(&mut command, environment);
-        command
-            .arg(program)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(log_file.try_clone()?)
-            .stderr(log_file);
+        command.args(arguments).stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
         let (answer, answered) = mpsc::channel();
         let gone = || io::Error::other("the thread that starts processes is gone");
         self.orders.as_ref().ok_or_else(gone)?.send(Order { command, answer }).map_err(|_| gone())?;
         let process = answered.recv().map_err(|_| gone())??;
-        Ok(Child { name: name.to_owned(), process, ended: None })
+        Ok(Child::own(name, process))
+    }
+}
+
+impl Start {
+    fn command(&self, program: &Path) -> Command {
+        let mut command;
+        match self {
+            Self::Through(launcher) => {
+                command = Command::new(launcher);
+                command.args([CHILD_COMMAND, "--parent", &std::process::id().to_string(), "--"]).arg(program)
+            }
+            Self::InFolder(folder) => {
+                command = Command::new(program);
+                command.current_dir(folder)
+            }
+        };
+        command
     }
 }
 
@@ -153,6 +171,11 @@ pub struct Child {
 }
 
 impl Child {
+    /// Takes over a process that the caller has started.
+    pub fn own(name: &str, process: std::process::Child) -> Self {
+        Self { name: name.to_owned(), process, ended: None }
+    }
+
     /// Its process id.
     pub fn pid(&self) -> u32 {
         self.process.id()

@@ -1,4 +1,4 @@
-//! Starts and stops the `tercet serve` processes of the chaos harness and the benchmarks, and writes their topology files.
+//! Starts and stops the `tercet serve` processes of the chaos harness, the benchmarks and the tests, and writes their topology files.
 //!
 //! Invariants: no node outlives this process ([`crate::child`]); the program may be of any release, so the launcher itself passes
 //! only flags that all releases know.
@@ -13,7 +13,7 @@ use std::{fmt, io};
 
 use tercet_proto::topology::{DiskSetting, Topology};
 
-use crate::child::{Child, Nursery};
+use crate::child::{Child, Nursery, Start};
 use crate::pki::Pki;
 
 /// First port of the default topology. All its addresses are replaced.
@@ -71,9 +71,8 @@ pub struct NodeConfig {
 }
 
 impl Launcher {
-    /// `harness` is an executable with the subcommand [`crate::child::CHILD_COMMAND`].
-    pub fn new(harness: PathBuf, tercet: PathBuf, pki: Option<Pki>) -> io::Result<Self> {
-        Ok(Self { tercet, pki, nursery: Arc::new(Nursery::new(harness)?) })
+    pub fn new(start: Start, tercet: PathBuf, pki: Option<Pki>) -> io::Result<Self> {
+        Ok(Self { tercet, pki, nursery: Arc::new(Nursery::new(start)?) })
     }
 
     /// Starts a node, without waiting until it answers.

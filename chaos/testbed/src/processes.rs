@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow};
 use tercet_proto::topology::Topology;
 
-use crate::child::last_lines;
+use crate::child::{Start, last_lines};
 use crate::launcher::{Launcher, NodeConfig, NodeError, NodeProcess, write_topology};
 use crate::pki::Pki;
 
@@ -21,14 +21,34 @@ pub struct Processes {
     pub dir: PathBuf,
     pub running: BTreeMap<String, NodeProcess>,
     pub launcher: Launcher,
+    environment: Vec<(&'static str, String)>,
 }
 
 impl Processes {
     /// Starts no node yet. With `pki` the nodes will speak TLS.
     pub fn new(topology: &Topology, tercet: &Path, dir: &Path, pki: Option<Pki>) -> Result<Self> {
         let harness = std::env::current_exe().context("finding this executable")?;
-        let launcher = Launcher::new(harness, tercet.to_owned(), pki)?;
-        Ok(Self { topology: topology.clone(), dir: dir.to_owned(), running: BTreeMap::new(), launcher })
+        // The voters share this machine's cores, so one worker per core in each runtime would only make them compete.
+        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let workers = (cores / topology.voters().count().max(1)).max(1);
+        let launcher = Launcher::new(Start::Through(harness), tercet.to_owned(), pki)?;
+        Ok(Self::with(launcher, topology, dir, vec![("TOKIO_WORKER_THREADS", workers.to_string())]))
+    }
+
+    /// Starts no node yet. Each will get this `environment`.
+    pub fn with(
+        launcher: Launcher,
+        topology: &Topology,
+        dir: &Path,
+        environment: Vec<(&'static str, String)>,
+    ) -> Self {
+        Self {
+            topology: topology.clone(),
+            dir: dir.to_owned(),
+            running: BTreeMap::new(),
+            launcher,
+            environment,
+        }
     }
 
     /// Starts all voters of the topology. `flags` are more arguments for `tercet serve`.
@@ -51,21 +71,23 @@ impl Processes {
 
     /// Starts a node with a topology file of the directory. The output of its earlier runs is kept.
     pub fn start_node(&mut self, name: &str, topology_file: &str, flags: &[String]) -> Result<()> {
-        // The voters share this machine's cores, so one worker per core in each runtime would only make them compete.
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let workers = (cores / self.topology.voters().count().max(1)).max(1);
         let config = NodeConfig {
             name: name.to_owned(),
             topology_file: self.dir.join(topology_file),
             data_dir: self.dir.join(name),
-            log: self.dir.join(format!("{name}.log")),
+            log: self.log(name),
             flags: flags.to_vec(),
-            environment: vec![("TOKIO_WORKER_THREADS", workers.to_string())],
+            environment: self.environment.clone(),
             wrapper: Vec::new(),
         };
         let node = self.launcher.start(&config).with_context(|| format!("starting node {name}"))?;
         self.running.insert(config.name, node);
         Ok(())
+    }
+
+    /// The file with a node's output.
+    pub fn log(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{name}.log"))
     }
 
     /// Removes a node from those that run, so that the caller can end it.

@@ -2,23 +2,27 @@
 //!
 //! Invariants: addresses are free ones of this process; every process that is started here ends with its owner.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{Node, Topology};
+use tercet_testbed::child::{Child, Start};
+use tercet_testbed::launcher::Launcher;
 use tercet_testbed::metrics;
+use tercet_testbed::processes::{Processes, TOPOLOGY_FILE};
 
 use super::lists::releases;
 
 /// How long one step may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(120);
+const TERCET: &str = env!("CARGO_BIN_EXE_tercet");
+/// In the unpacked folder, so that the user's own contexts stay out of it.
+const CONTEXTS: &str = "contexts.toml";
 /// Stands for a free address in `topology.template`.
 const ADDRESS: &str = "@address@";
 /// A directory below this level needs `--migrate`.
@@ -64,16 +68,6 @@ pub(super) fn json_values(text: &str) -> Result<Vec<Value>, String> {
     values.map_err(|error| format!("{error}: {text}"))
 }
 
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// How a command has ended.
 #[derive(Debug)]
 pub(super) struct Ended {
@@ -84,7 +78,7 @@ pub(super) struct Ended {
 
 /// Commands run in the unpacked folder, and talk to the nodes that run.
 pub(super) struct Cluster {
-    running: BTreeMap<String, Process>,
+    nodes: Processes,
     pub(super) topology: Topology,
     /// Whether nodes start with `--migrate`: the directories were below [`LOWEST_LEVEL`] when they were unpacked.
     migrates: bool,
@@ -106,7 +100,11 @@ impl Cluster {
         let path = folder.path().join("topology.toml");
         fs::write(&path, text).expect("the topology is written");
         let topology = Topology::load(&path).expect("the release's topology file is read");
-        let mut cluster = Self { running: BTreeMap::new(), topology, migrates: false, folder };
+        let launcher =
+            Launcher::new(Start::InFolder(folder.path().into()), TERCET.into(), None).expect("a launcher");
+        let nodes =
+            Processes::with(launcher, &topology, folder.path(), vec![("TERCET_CONFIG", CONTEXTS.into())]);
+        let mut cluster = Self { nodes, topology, migrates: false, folder };
         let is_old = |node: &Node| cluster.level_of(&node.name).is_some_and(|level| level < LOWEST_LEVEL);
         cluster.migrates = cluster.topology.nodes.iter().any(is_old);
         cluster
@@ -121,7 +119,7 @@ impl Cluster {
 
     /// Kills the nodes, moves their directories and flags into `lost`, and gives the cluster the new name that a restore needs.
     pub(super) fn lose(&mut self) {
-        self.running.clear();
+        self.nodes.running.clear();
         fs::create_dir(self.path("lost")).expect("a folder");
         let names =
             self.topology.nodes.iter().flat_map(|node| [node.name.clone(), format!("{}.flags", node.name)]);
@@ -145,74 +143,71 @@ impl Cluster {
 
     /// The nodes that run, or all if none does.
     fn addressed(&self) -> impl Iterator<Item = &Node> {
-        let is_addressed = |node: &&Node| self.running.is_empty() || self.running.contains_key(&node.name);
+        let running = &self.nodes.running;
+        let is_addressed = |node: &&Node| running.is_empty() || running.contains_key(&node.name);
         self.topology.nodes.iter().filter(is_addressed)
     }
 
-    /// Starts `tercet`, with its output in the files `name.out` and `name.err`.
-    fn spawn(&self, line: &str, name: &str) -> Process {
-        let file = |end: &str| File::create(self.path(&format!("{name}.{end}"))).expect("a file");
-        let endpoints: Vec<&str> = self.addressed().map(|node| node.client.as_str()).collect();
-        let child = Command::new(env!("CARGO_BIN_EXE_tercet"))
-            .args(line.split_whitespace())
-            .current_dir(self.folder.path())
-            .env_remove("TERCET_CERTS")
-            .env("TERCET_TRIAL", "1")
-            .env("TERCET_CONFIG", "contexts.toml")
-            .env("TERCET_ENDPOINT", endpoints.join(","))
-            .stdin(Stdio::null())
-            .stdout(file("out"))
-            .stderr(file("err"))
-            .spawn();
-        Process(child.expect("tercet starts"))
-    }
-
-    /// The command that runs a node, without `--migrate`. The file `NAME.flags` may have further flags.
-    pub(super) fn serve_line(&self, name: &str) -> String {
+    /// The flags of a node, without `--migrate`. The file `NAME.flags` may have some.
+    fn flags_of(&self, name: &str) -> String {
         let certs = if self.path("certs").exists() { format!("--certs certs/{name}") } else { String::new() };
         let flags = format!("{name}.flags");
         let flags = if self.path(&flags).exists() { self.read(&flags) } else { String::new() };
-        format!("serve --topology topology.toml --node {name} --data-dir {name} {certs} {flags}")
+        format!("{certs} {flags}")
+    }
+
+    /// The command that runs a node, without `--migrate`.
+    pub(super) fn serve_line(&self, name: &str) -> String {
+        format!("serve --topology topology.toml --node {name} --data-dir {name} {}", self.flags_of(name))
     }
 
     /// Starts nodes, and waits until they serve.
     pub(super) fn start(&mut self, names: &[String]) -> Result<(), String> {
         for name in names {
-            let line = self.serve_line(name) + if self.migrates { " --migrate" } else { "" };
-            self.running.insert(name.clone(), self.spawn(&line, name));
+            let flags = self.flags_of(name) + if self.migrates { " --migrate" } else { "" };
+            let flags = Vec::from_iter(flags.split_whitespace().map(String::from));
+            fs::write(self.nodes.log(name), "").expect("the log is emptied");
+            self.nodes.start_node(name, TOPOLOGY_FILE, &flags).expect("the node starts");
         }
         for name in names {
             retry(|| {
-                let is_serving = self.read(&format!("{name}.err")).contains("serving clients");
-                let is_decided = is_serving || self.check_running().is_err();
+                let is_decided =
+                    self.log_of(name).contains("serving clients") || self.check_running().is_err();
                 is_decided.then_some(()).ok_or_else(|| format!("{name} does not serve"))
             })?;
         }
         self.check_running()
     }
 
-    pub(super) fn pause(&self, name: &str) {
-        kill_process(Pid::from_child(&self.running[name].0), Signal::STOP).expect("a running node");
+    pub(super) fn pause(&mut self, name: &str) {
+        self.nodes.running.get_mut(name).expect("a running node").child.pause().expect("a signal");
     }
 
     pub(super) fn kill(&mut self, name: &str) {
-        self.running.remove(name).expect("a running node");
+        self.nodes.kill(name).expect("a running node");
     }
 
     /// Fails if a node has ended by itself.
     pub(super) fn check_running(&mut self) -> Result<(), String> {
-        for (name, process) in &mut self.running {
-            if let Some(status) = process.0.try_wait().expect("a child") {
-                return Err(format!("{name} has ended: {status}"));
-            }
-        }
-        Ok(())
+        self.nodes.check().map_err(|error| error.to_string())
     }
 
     pub(super) fn run(&self, line: &str) -> Result<Ended, String> {
-        let mut process = self.spawn(line, "command");
-        let status =
-            retry(|| process.0.try_wait().expect("a child").ok_or_else(|| "it does not end".into()))?;
+        let file = |name: &str| File::create(self.path(name)).expect("a file");
+        let endpoints: Vec<&str> = self.addressed().map(|node| node.client.as_str()).collect();
+        let process = Command::new(TERCET)
+            .args(line.split_whitespace())
+            .current_dir(self.folder.path())
+            .env_remove("TERCET_CERTS")
+            .env("TERCET_TRIAL", "1")
+            .env("TERCET_CONFIG", CONTEXTS)
+            .env("TERCET_ENDPOINT", endpoints.join(","))
+            .stdin(Stdio::null())
+            .stdout(file("command.out"))
+            .stderr(file("command.err"))
+            .spawn();
+        let mut command = Child::own(line, process.expect("tercet starts"));
+        let status = retry(|| command.ended().expect("a child").ok_or_else(|| "it does not end".into()))?;
         Ok(Ended { code: status.code(), stdout: self.read("command.out"), stderr: self.read("command.err") })
     }
 
@@ -225,10 +220,14 @@ impl Cluster {
         pages.collect::<Result<_, _>>().map_err(|error| format!("{error:#}"))
     }
 
-    /// What the nodes have last written to standard error.
+    fn log_of(&self, name: &str) -> String {
+        fs::read_to_string(self.nodes.log(name)).unwrap_or_default()
+    }
+
+    /// What the nodes have last written.
     pub(super) fn logs(&self) -> String {
         let log = |node: &Node| {
-            let text = fs::read_to_string(self.path(&format!("{}.err", node.name))).unwrap_or_default();
+            let text = self.log_of(&node.name);
             let lines: Vec<&str> = text.lines().collect();
             format!("--- {}\n{}\n", node.name, lines[lines.len().saturating_sub(15)..].join("\n"))
         };
