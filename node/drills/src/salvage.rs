@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tercet_base::hex::encode as hex;
-use tercet_clearing::text::{counted, utc};
+use tercet_clearing::text::utc;
 use tercet_ledger::epoch::Record;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
@@ -99,13 +99,11 @@ fn summarise(history: &v1::AbandonedHistory, is_own: bool) -> Salvage {
         Recorded::Open => (State::Open, "see `tercet recovery status`".into()),
         Recorded::WrittenOff => (State::WrittenOff, format!("{closed}: {}", history.reason)),
         Recorded::Salvaged => {
-            let left = history.salvage.iter().flat_map(|report| &report.left).map(|left| {
-                format!(
-                    "{} left unchanged by decision: {}",
-                    counted(left.entries.len() as u64, "entry", "entries"),
-                    left.reason
-                )
-            });
+            let left = history
+                .salvage
+                .iter()
+                .flat_map(|report| &report.left)
+                .map(|left| format!("entries are left out by decision: {}", left.reason));
             let evidence = history.salvage.as_ref().and_then(|report| report.evidence.as_ref());
             let is_proven = evidence.is_some_and(|evidence| evidence.statements.is_empty());
             let closed = if is_proven { closed } else { format!("{closed}, as stated and not proven") };

@@ -57,6 +57,7 @@ use tercet_storage::LogPoint;
 
 pub use self::changes::{Change, access_file};
 use self::coverage::Coverage;
+pub use self::leave::shown_entries;
 pub use self::order::{Order, Scope};
 pub use self::output::{Event, Output};
 use self::present::Present;

@@ -13,6 +13,8 @@
 //! Invariants: a decision follows from the order and the lost entries alone, so it is recorded before it takes effect; release 0.5.0 finds no
 //! entry under the forms that it does not know.
 
+use std::collections::HashSet;
+
 use tercet_ledger::identity::Origin;
 use tercet_proto::v1::salvage_report::Left;
 
@@ -64,6 +66,14 @@ pub(super) fn has_seq(pattern: &str, name: &str, seq: Option<u64>) -> bool {
     parse_seqs(pattern).zip(seq).is_some_and(|((journal, first, last), seq)| {
         (first..=last).contains(&seq) && name.split_once(':').is_some_and(|(of, _)| of == journal)
     })
+}
+
+/// A decision's entries as a person reads them: each once, and without what only salvage needs.
+pub fn shown_entries(left: &Left) -> String {
+    let mut seen = HashSet::new();
+    let texts = left.entries.iter().map(String::as_str);
+    let shown = texts.filter(|text| !text.starts_with(MESSAGE) && *text != AGAIN && seen.insert(*text));
+    Vec::from_iter(shown).join(", ")
 }
 
 fn is_excepted(left: &Left, name: &str) -> bool {
@@ -211,6 +221,13 @@ mod tests {
     fn lost(number: u64) -> Lost {
         let (name, recorded_at_us) = (format!("j:w{number}"), number.cast_signed() * 10);
         Lost { name, seq: Some(number), recorded_at_us, message: Some(format!("{MESSAGE}M")) }
+    }
+
+    #[test]
+    fn a_person_sees_each_entry_of_a_decision_once_and_no_markers() {
+        let entries = ["j:a", "j:a", "j:b*", "from message  in j:iso:r.", "decided again", "except j:b1"];
+        let left = Left { entries: entries.map(String::from).into(), ..Default::default() };
+        assert_eq!(shown_entries(&left), "j:a, j:b*, except j:b1");
     }
 
     fn flags(leave: &[&str], accept: &[&str]) -> Flags {

@@ -13,6 +13,7 @@ use tercet_proto::v1::abandoned_history::State;
 use tercet_proto::views::steering;
 use tercet_recovery::abandoned::{Abandoned, AtHand, BACKUP, source_name};
 use tercet_recovery::guide::histories::{Next, is_challenged, next};
+use tercet_recovery::salvage::shown_entries;
 use tercet_storage::cipher::WrappingKeys;
 
 use super::service::data_dir;
@@ -413,10 +414,7 @@ pub(super) fn to_lines(history: &Abandoned) -> Vec<String> {
             ));
         }
         lines.extend(
-            report
-                .left
-                .iter()
-                .map(|left| format!("  left out: {}: {}", left.entries.join(", "), left.reason)),
+            report.left.iter().map(|left| format!("  left out: {}: {}", shown_entries(left), left.reason)),
         );
         lines.extend(findings(report).map(|finding| format!("  {finding}")));
     }
