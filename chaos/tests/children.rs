@@ -109,7 +109,7 @@ fn children_die_with_a_parent_that_is_killed() {
 
 #[test]
 fn a_child_whose_parent_is_gone_already_does_not_start() {
-    let output = Command::new(Start::Through(launcher()))
+    let output = Command::new(launcher())
         .args(["child", "--parent", "1", "--", "/bin/sleep", "600"])
         .output()
         .unwrap();
