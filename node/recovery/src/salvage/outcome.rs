@@ -5,6 +5,7 @@
 //!
 //! Invariant: an attempt is offered only if refused entries have all those before it, so at most one is ever booked.
 
+mod attempts;
 mod conversion;
 mod doubts;
 mod rejections;
@@ -20,23 +21,18 @@ use tercet_clearing::participants::Banks;
 use tercet_datadir::salvage::Evidence;
 use tercet_ledger::identity::{Label, Origin};
 use tercet_ledger::left_out;
-use tercet_ledger::records::IMPORTED;
-use tercet_proto::canonical::{EntryHasher, sha256};
+use tercet_proto::canonical::EntryHasher;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
 
+pub(super) use self::attempts::{attempt_keys, is_imported, rebooked_hash, transaction_of};
 pub(super) use self::conversion::all_rules;
 pub(super) use self::rejections::{as_refusal, is_rejection, may_get_tombstone};
 use self::timeouts::LostHolds;
 pub(super) use self::timeouts::{is_timeout, sets_timeout};
 use crate::salvaged::now::{Dates, Now, has_import_suffix, now};
 use crate::salvaged::{Outcome, Outcomes, Recorded, Salvaged};
-
-/// The last suffix that `tercet import` tries.
-const LAST_ATTEMPT: u8 = 9;
-/// The beginning of the key under which a refused entry is booked again, behind its label.
-const REBOOKED: &str = "rebooked:";
 
 /// An entry of the lost city.
 pub(super) struct Old {
@@ -163,41 +159,6 @@ pub(super) struct Verdict {
     pub(super) left_out_at: Option<u64>,
     /// The journal has booked its money or its change of an account, and has not undone that.
     pub(super) is_in_force: bool,
-}
-
-pub(super) fn is_imported(key: &str) -> bool {
-    key.starts_with(IMPORTED)
-}
-
-fn first_attempt(key: &str) -> &str {
-    key.rsplit_once(':').filter(|_| has_import_suffix(key)).map_or(key, |(first, _)| first)
-}
-
-fn rebooked_stem(key: &str, label: Option<Label>) -> String {
-    format!("{}{REBOOKED}{}", label.map_or("", Label::prefix), hex(&sha256(key.as_bytes())[..16]))
-}
-
-/// The hash in a key that salvage has made.
-pub(super) fn rebooked_hash(key: &str) -> Option<&str> {
-    let unlabelled = key.strip_prefix(Label::of(key).map_or("", Label::prefix))?;
-    Some(unlabelled.strip_prefix(REBOOKED)?.split_once(':')?.0)
-}
-
-/// The keys of a transaction, in the order in which they are tried. They never change: a later salvage must find what was rebooked.
-pub(super) fn attempt_keys(key: &str) -> impl Iterator<Item = String> + use<> {
-    let first = first_attempt(key).to_owned();
-    // A suffix must fit the 64 bytes of a key.
-    let stem = if is_imported(key) && first.len() <= 62 {
-        first.clone()
-    } else {
-        rebooked_stem(key, Label::of(key))
-    };
-    std::iter::once(first).chain((2..=LAST_ATTEMPT).map(move |attempt| format!("{stem}:{attempt}")))
-}
-
-/// Names a transaction, whichever of its attempts has this key.
-pub(super) fn transaction_of(key: &str) -> String {
-    rebooked_hash(key).map_or_else(|| hex(&sha256(first_attempt(key).as_bytes())[..16]), str::to_owned)
 }
 
 pub(super) fn content_hash(entry: &v1::Entry) -> Option<Bytes> {

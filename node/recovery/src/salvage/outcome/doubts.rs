@@ -14,9 +14,8 @@ use tercet_proto::v1::fate::State;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
-use super::{
-    Holders, Judge, Old, Verdict, attempt_keys, has_same_effect, is_imported, rebook, rebooked_stem,
-};
+use super::attempts::rebooked_stem;
+use super::{Holders, Judge, Old, Verdict, attempt_keys, has_same_effect, is_imported, rebook};
 use crate::salvaged::now::{Dates, Now};
 
 const OTHER_POSITIONS: &str =
