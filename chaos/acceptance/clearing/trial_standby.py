@@ -37,6 +37,10 @@ def standby(node, dir):
     j.tercet("import", *j.traffic(), "--payload", "full")
     j.deliver("--envelope")
     head = j.head()
+    record = next(row["entry"] for row in j.rows("read") if row["entry"]["key"] == "deliver-plan-1")
+    assert "1 known already" in j.tercet("append", "--file", "-", stdin=json.dumps(record))[0]
+    copy = json.dumps(record | {"key": "deliver-plan-2"})
+    assert "record of a delivery" in j.tercet("append", "--file", "-", stdin=copy, code=2)[1]
     assert "--last-file" in j.tercet("deliver", "--out", "typo", code=3)[1]
     assert "is new" in j.tercet("deliver", "--out", "typo", "--begin")[1] and not files(j.dir / "typo")
     assert j.rows("deliver", "--out", "out")[0]["files"] == 0 and j.head() == head, "a plan causes no further plan"

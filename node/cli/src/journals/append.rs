@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use tercet_clearing::Notice;
+use tercet_clearing::{Notice, once};
 use tercet_ledger::ledger::names_of;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::receipt_to_json;
@@ -23,6 +23,7 @@ use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
+use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::{Consistency, DurabilityClass};
 
 use self::ahead::ReadAhead;
@@ -286,6 +287,12 @@ async fn append_all(
         for (account, invalid) in batch.hidden_accounts(&file) {
             if !client.balances(&batch.journal, Some(account)).await.is_ok_and(|known| !known.is_empty()) {
                 return Err(invalid.into());
+            }
+        }
+        for (key, invalid) in batch.delivery_records(&file) {
+            match once::get(client, &batch.journal, By::Key(key.to_owned())).await {
+                Err(ClientError::Refused(_)) => return Err(invalid.into()),
+                found => drop(found?),
             }
         }
         let acknowledged = progress.of(client, &batch.journal).await?;

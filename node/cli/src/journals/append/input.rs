@@ -104,6 +104,14 @@ impl Batch {
         Some((*self.lines.get(at)?, rest))
     }
 
+    /// The keys of the records of deliveries, each with the error of its line. Only a journal that has them already takes them.
+    pub(crate) fn delivery_records(&self, file: &str) -> Vec<(&str, InputError)> {
+        let invalid = |line| InputError::Line { file: file.to_owned(), line, why: FROM_DELIVERY.to_owned() };
+        let all = self.entries.iter().zip(&self.lines);
+        let records = all.filter(|(entry, _)| is_plan_key(&entry.key) && !entry.payload.is_empty());
+        records.map(|(entry, line)| (entry.key.as_str(), invalid(*line))).collect()
+    }
+
     /// The accounts with hidden characters, each with the error of its first line. Only a journal that has them already takes them.
     pub(crate) fn hidden_accounts(&self, file: &str) -> Vec<(&str, InputError)> {
         let mut found: Vec<(&str, InputError)> = Vec::new();
@@ -252,9 +260,6 @@ impl<R: BufRead> Batches<R> {
                 json::entry_from_json(&text).map_err(|error| self.not_an_entry(&text, &error))?
             }
         };
-        if is_plan_key(&entry.key) && !entry.payload.is_empty() {
-            return Err(self.at_line(FROM_DELIVERY.to_owned()));
-        }
         let journal = self.journal.clone();
         let journal = journal.ok_or_else(|| self.at_line("names no journal: --journal does".to_owned()))?;
         self.checked.clear();
@@ -400,14 +405,6 @@ mod tests {
         let plain = line("1", "100");
         let error = Batches::new(plain.as_bytes(), "-", None, 10).next_batch().expect_err("no journal");
         assert_eq!(error.to_string(), "-:1: names no journal: --journal does");
-    }
-
-    #[test]
-    fn a_copy_of_a_deliverys_record_is_refused() {
-        let copied = r#"{"key":"deliver-plan-2","kind":"NOTE","businessDate":"2026-01-05","payload":"e30="}"#;
-        let error =
-            Batches::new(copied.as_bytes(), "-", Some("j".into()), 10).next_batch().expect_err("a plan");
-        assert_eq!(error.to_string(), format!("-:1: {FROM_DELIVERY}"));
     }
 
     #[test]
