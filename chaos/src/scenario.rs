@@ -83,6 +83,9 @@ pub struct ClusterPlan {
     pub tls: bool,
     /// Gives each node its own file system of this size in MiB, whose power can be cut; needs root.
     pub loop_disk_mib: Option<u64>,
+    /// Long election time-outs, so that a busy machine keeps its leader. No scenario can ask for them.
+    #[serde(skip)]
+    pub is_patient: bool,
 }
 
 /// How a blackhole is made.

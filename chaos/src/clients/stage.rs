@@ -73,7 +73,8 @@ pub(super) async fn start_cluster(options: &RunOptions, results: &Results) -> Re
         cache: Cache::None,
         seed: options.seed,
     };
-    let plan = ClusterPlan { tls: true, ..ClusterPlan::default() };
+    // An election would turn a refusal that a case expects into an unknown outcome.
+    let plan = ClusterPlan { tls: true, is_patient: true, ..ClusterPlan::default() };
     let cluster = ProcessCluster::start(&plan, cluster_options).await.context("starting the cluster")?;
     create_journal(cluster.observer(), JOURNAL).await.context("making the journal")?;
     results.files().create_file(ADAPTER_LOG)?;

@@ -55,6 +55,11 @@ pub(super) fn for_plan(plan: &ClusterPlan, delays_flushes: bool) -> Result<Topol
         let there_and_back = plan.delay.get(zones).map_or(Duration::ZERO, |delay| Duration::from(*delay) * 2);
         *rtt_ms = (there_and_back.as_secs_f64() * 1e3).max(LEAST_RTT_MS);
     }
+    if plan.is_patient {
+        let timing = &mut topology.timing;
+        (timing.heartbeat_ms, timing.election_min_ms, timing.election_max_ms) =
+            (Some(200), Some(1_200), Some(1_800));
+    }
     topology.durability.geo_regime = plan.geo_regime;
     if let Some(after) = plan.degrade_after {
         let ms = Duration::from(after).as_millis();
