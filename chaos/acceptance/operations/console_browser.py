@@ -125,7 +125,9 @@ def refusals(url: str) -> None:
 def trial(dir: Path) -> str:
     # strace cannot see into io_uring.
     disk = "" if os.environ.get("TERCET_DISK") == "portable" else 'disk = "portable"'
-    with Cluster(dir, tls=True, tail="[drills]\nallow = true\n", storage=disk, lines=REMOTE_LINES) as cluster:
+    # A search is read once, and shows less without a leader. So a busy machine must not cause elections.
+    timing = "heartbeat_ms = 250\nelection_min_ms = 1500\nelection_max_ms = 2500"
+    with Cluster(dir, tls=True, tail="[drills]\nallow = true\n", storage=disk, timing=timing, lines=REMOTE_LINES) as cluster:
         pki: Pki = cluster.pki
         certs = {who: str(pki.client(who)) for who in ROLES if who != "svc/trial"}
         drill(cluster, dir / "reports")

@@ -347,6 +347,8 @@ async function losses(page) {
   await sees(page, "h1", /^Datacenter a is out of contact\. Accepting payments\..* Losing node b1 or b2 or c1 would stop payments\./);
   await page.locator('.wires .lost[data-to="a1"][d]').waitFor({ state: "attached" });
   await review(page, "zone-lost");
+  // Only a leader reports a lost member, and the next loss leaves none.
+  await open(page.context().pages()[1], `${setting.auditor}events`, "#events", "Contact lost");
   kill("b1", "b2");
   await sees(page, "h1", /Not accepting payments\..*1 of 5 nodes/);
   await sees(page, "#recovery", /tercet takeover --endpoint 127\.0\.0\.1:\d+ --plan/);
