@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from kit import DAY, ROOT, TERCET, Cluster, finished, skip_part, wait_for
+from kit import DAY, ROOT, TERCET, Cluster, finished, json_lines, skip_part, wait_for
 from kit.delivery import BANKS, A, B, C, House, last_files
 from kit.importing import declare_banks, mark
 from kit.receiving_banks import Banks
@@ -37,7 +37,7 @@ def standby(node, dir):
     j.tercet("import", *j.traffic(), "--payload", "full")
     j.deliver("--envelope")
     head = j.head()
-    record = next(row["entry"] for row in j.rows("read") if row["entry"]["key"] == "deliver-plan-1")
+    record = next(row["entry"] for row in json_lines(j.tercet("read")[0]) if row["entry"]["key"] == "deliver-plan-1")
     assert "1 known already" in j.tercet("append", "--file", "-", stdin=json.dumps(record))[0]
     copy = json.dumps(record | {"key": "deliver-plan-2"})
     assert "record of a delivery" in j.tercet("append", "--file", "-", stdin=copy, code=2)[1]

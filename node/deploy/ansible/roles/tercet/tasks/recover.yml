@@ -58,7 +58,8 @@
         offloads: "{{ options | regex_findall('--offload[ =]+(\\S+)') | unique }}"
         keys: "{{ ([tercet_salvage_key] + ([tercet_dir ~ '/safe/safe.key'] if offloads else [])) | select('exists') }}"
         flags:
-          - --dir={{ tercet_salvage_dir }}
+          # The folder is there only if something has been gathered.
+          - "{{ ['--dir'] | product([tercet_salvage_dir] | select('exists')) }}"
           - "{{ ['--key-file'] | product(keys) }}"
           - "{{ ['--offload'] | product(offloads) }}"
           - --endpoint={{ tercet_endpoints }}
