@@ -291,7 +291,9 @@ async fn append_all(
         }
         for (key, invalid) in batch.delivery_records(&file) {
             match once::get(client, &batch.journal, By::Key(key.to_owned())).await {
-                Err(ClientError::Refused(_)) => return Err(invalid.into()),
+                Err(error) if once::is_refused_as(&error, Reason::EntryNotFound) => {
+                    return Err(invalid.into());
+                }
                 found => drop(found?),
             }
         }
