@@ -34,7 +34,7 @@ use crate::reservations::{Reservations, Reserved};
 /// A session is read backwards, so many entries at a time.
 const READ_STEP: u64 = 10_000;
 /// So many sessions are asked for at a time.
-const SESSIONS_AT_ONCE: usize = 32;
+pub(super) const SESSIONS_AT_ONCE: usize = 32;
 
 /// A journal and one of its closed sessions.
 pub struct Books<'a> {

@@ -4,12 +4,13 @@
 //! comes from an INTERNAL account that cannot be overdrawn, such as a refunded fee or returned collateral. What banks pay
 //! into an INTERNAL account is owed to that account, and funds no pay-out from another.
 
+use futures::{StreamExt, TryStreamExt, stream};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::settlement::Stage;
 
-use super::books::{Books, balance_of, by_participant, stage_in, stated_floor};
+use super::books::{Books, SESSIONS_AT_ONCE, balance_of, by_participant, stage_in, stated_floor};
 use super::claims::is_own;
 use super::findings::{Cause, List};
 use super::plan::{Nets, credit_of};
@@ -120,14 +121,13 @@ pub fn unfunded_payers<'a>(
 
 /// What banks have paid to other accounts in the earlier sessions that are not prepared.
 async fn uncollected(books: &Books<'_>, sessions: &[v1::Session], currency: &str) -> Result<i128, Failure> {
-    let mut sum = 0;
-    for session in
-        sessions.iter().filter(|it| it.number < books.session.number && it.closed && it.entries > 0)
-    {
-        if stage_in(session, currency) == Stage::Unspecified {
-            let positions = books.client.positions(&books.journal.name, session.number).await?.positions;
-            sum -= by_participant(&positions, currency)?.values().sum::<i128>().min(0);
-        }
+    let earlier =
+        sessions.iter().filter(|it| it.number < books.session.number && it.closed && it.entries > 0);
+    let unprepared = earlier.filter(|it| stage_in(it, currency) == Stage::Unspecified);
+    let reads = Vec::from_iter(unprepared.map(|it| books.client.positions(&books.journal.name, it.number)));
+    let (mut answers, mut sum) = (stream::iter(reads).buffered(SESSIONS_AT_ONCE), 0);
+    while let Some(answer) = answers.try_next().await? {
+        sum -= by_participant(&answer.positions, currency)?.values().sum::<i128>().min(0);
     }
     Ok(sum)
 }
