@@ -58,6 +58,15 @@ async fn append(stage: &Stage<'_>, journal: &str, name: &str, count: usize) -> R
     Ok(booked.receipts.first().map_or(0, |receipt| receipt.recorded_at_us))
 }
 
+/// An entry without the rules of a journal that the last release's clients do not know.
+fn without_newer_rules(stored: &v1::StoredEntry) -> v1::StoredEntry {
+    let mut stored = stored.clone();
+    if let Some(v1::entry::Body::Amendment(rules)) = stored.entry.as_mut().and_then(|it| it.body.as_mut()) {
+        (rules.all_rules, rules.keeps_unlimited, rules.default_class) = (false, false, 0);
+    }
+    stored
+}
+
 async fn compare(
     stage: &Stage<'_>,
     span: &v1::GetRangeRequest,
@@ -77,7 +86,7 @@ async fn compare(
     require!(got.len() == wanted.len(), "{what} gave {} entries instead of {}", got.len(), wanted.len());
     for (got, wanted) in got.iter().zip(wanted) {
         require!(
-            got == wanted,
+            got == wanted || *got == without_newer_rules(wanted),
             "{what} gave an entry {} that is not the journal's entry {}",
             got.seq,
             wanted.seq
