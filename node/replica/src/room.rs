@@ -86,7 +86,7 @@ struct Progress {
 impl Progress {
     /// How long the disk has had work and completed none of it.
     fn look(&mut self, stats: &LogStats, now: Instant) -> Duration {
-        self.update(stats.batches, stats.waits_for_disk, now)
+        self.update(stats.completed_writes, stats.waits_for_disk, now)
     }
 
     fn update(&mut self, completed: u64, is_waiting: bool, now: Instant) -> Duration {
@@ -116,7 +116,7 @@ struct Probes {
 impl Probes {
     /// How long a probe has waited while the disk has completed nothing, for the log either.
     fn look(&mut self, stats: &LogStats, now: Instant) -> Duration {
-        self.progress.update(self.ended + stats.batches, self.is_in_flight, now)
+        self.progress.update(self.ended + stats.completed_writes, self.is_in_flight, now)
     }
 
     fn push(&mut self, flush: Duration) {
@@ -341,8 +341,8 @@ mod tests {
     /// The interval at which a replica checks its disk.
     const LOOK: Duration = Duration::from_millis(100);
 
-    fn stats(batches: u64, waits_for_disk: bool) -> LogStats {
-        LogStats { batches, waits_for_disk, ..LogStats::default() }
+    fn stats(completed_writes: u64, waits_for_disk: bool) -> LogStats {
+        LogStats { completed_writes, waits_for_disk, ..LogStats::default() }
     }
 
     #[test]

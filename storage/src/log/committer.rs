@@ -315,6 +315,7 @@ impl Committer {
         }
         let now_us = now_us();
         let mut failure = result.err();
+        let completed = completions.len() as u64;
         for completion in completions.drain(..) {
             self.pool.give_back(completion.buffer);
             match completion.result {
@@ -334,20 +335,21 @@ impl Committer {
         }
         self.completions = completions;
         // A failure ends the log, but records that were durable before it are still reported as such.
-        self.retire(now_us);
+        self.retire(completed, now_us);
         if let Some(error) = failure {
             self.fail(error);
         }
     }
 
     /// Calls the callbacks of every batch that is durable together with all earlier ones.
-    fn retire(&mut self, now_us: u64) {
+    fn retire(&mut self, completed: u64, now_us: u64) {
         let mut dones = Vec::new();
         {
             let shared = Arc::clone(&self.shared);
             let mut state = shared.lock();
             // The callbacks may hand in more records. These are noticed without a wake.
             state.is_asleep = false;
+            state.counters.completed_writes += completed;
             let mut any = false;
             while self.in_flight.front().is_some_and(|batch| batch.is_complete)
                 && let Some(batch) = self.in_flight.pop_front()

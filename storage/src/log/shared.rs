@@ -242,6 +242,7 @@ impl Shared {
         let counters = &state.counters;
         LogStats {
             batches: counters.batches,
+            completed_writes: counters.completed_writes,
             idle_batches: counters.idle_batches,
             records: counters.records,
             payload_bytes: counters.payload_bytes,

@@ -7,6 +7,8 @@ use hdrhistogram::Histogram;
 pub struct LogStats {
     /// Durable batches, including idle ones. Each was flushed separately.
     pub batches: u64,
+    /// Writes that the disk has completed, in any order. A batch is durable only when all earlier ones are complete, too.
+    pub completed_writes: u64,
     /// Batches that were written only to confirm or to announce.
     pub idle_batches: u64,
     /// Records in them.
@@ -27,8 +29,8 @@ pub struct LogStats {
     pub queued_bytes: u64,
     /// Payload bytes that were handed in and are not durable: those that wait, and those in batches in flight.
     pub unfinished_bytes: u64,
-    /// Whether a record waits for the disk to finish its work. If [`LogStats::batches`] does not change meanwhile, the disk is
-    /// stalled. Records that wait for space on a full disk do not count.
+    /// Whether a record waits for the disk to finish its work. If [`LogStats::completed_writes`] does not change meanwhile, the disk
+    /// is stalled. Records that wait for space on a full disk do not count.
     pub waits_for_disk: bool,
     /// Whether an append would be refused now with [`crate::LogError::DiskFull`].
     pub disk_full: bool,
@@ -48,6 +50,7 @@ pub struct LogStats {
 /// The counters while they are updated.
 pub(crate) struct Counters {
     pub(crate) batches: u64,
+    pub(crate) completed_writes: u64,
     pub(crate) idle_batches: u64,
     pub(crate) records: u64,
     pub(crate) payload_bytes: u64,
@@ -63,6 +66,7 @@ impl Counters {
     pub(crate) fn new() -> Counters {
         Counters {
             batches: 0,
+            completed_writes: 0,
             idle_batches: 0,
             records: 0,
             payload_bytes: 0,

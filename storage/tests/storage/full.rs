@@ -392,6 +392,25 @@ fn closing_a_full_log_answers_everybody() {
     assert!(!matches!(log.failure(), Some(LogError::Failed(DiskError::Full { .. }))));
 }
 
+/// A slow disk completes its writes in any order. It is not stalled while only the oldest one is late.
+#[test]
+fn a_write_that_overtakes_an_earlier_one_counts_as_completed() {
+    let mut overtaken = 0;
+    for seed in 0..20 {
+        let mut stepped = Stepped::open(&SimDisk::new(seed), options()).unwrap();
+        for index in 0..30 {
+            stepped.log.append(1, records(index..index + 1, 1, 3_000), ignore()).unwrap();
+            stepped.step();
+            let stats = stepped.log.stats();
+            overtaken += u32::from(stats.completed_writes > stats.batches);
+        }
+        stepped.settle();
+        let stats = stepped.log.stats();
+        assert_eq!(stats.completed_writes, stats.batches, "seed {seed}");
+    }
+    assert!(overtaken > 0);
+}
+
 /// A node tells a disk that stands still from one that is full by what the log waits for, and bounds what is in memory by it.
 #[test]
 fn what_waits_for_room_does_not_wait_for_the_disk() {
