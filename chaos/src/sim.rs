@@ -92,7 +92,7 @@ use crate::workload::Workload;
 const CLIENT_PATIENCE: Duration = Duration::from_secs(2);
 /// How long the clearing client does. A leader in the remote site needs a round trip for each read by which it assesses a PREPARED.
 const CLEARING_PATIENCE: Duration = Duration::from_secs(10);
-/// All that has ended must be settled and sealed this soon after everything is healed. Each waiver costs another assessment.
+/// All that has ended must be settled and sealed this soon after everything is healed, plus a time for each session of the backlog.
 const CLEARED: Duration = Duration::from_secs(300);
 /// A healed core must acknowledge a write within this.
 const LIVENESS: Duration = Duration::from_secs(15);

@@ -46,6 +46,9 @@ use crate::workload::{self, Ledger as _};
 const PAUSE_MAX_MS: u64 = 4_000;
 /// The pause after a round has failed.
 const RETRY: Duration = Duration::from_millis(100);
+/// What each session of a backlog adds to the time for catching up. A leader at the remote site needs about 2 s for an assessment, and each
+/// waiver costs another one.
+const PER_SESSION: Duration = Duration::from_secs(15);
 /// How often a relaxed round is tried.
 const TRIES: u32 = 4;
 /// Its number in the history, which no client of the workload has.
@@ -73,6 +76,8 @@ struct State {
     done: u32,
     /// Why its last round has failed.
     failure: Option<Refusal>,
+    /// The sessions that it has prepared since it was last asked.
+    backlog: BTreeSet<u32>,
 }
 
 impl Shared {
@@ -103,31 +108,34 @@ impl Clearing {
             random,
             settled: BTreeSet::new(),
             keys_made: 0,
+            shared: Arc::default(),
         };
-        let (shared, mut working) = (Arc::new(Shared::default()), JoinSet::new());
-        working.spawn(client.run(shared.clone()));
+        let (shared, mut working) = (client.shared.clone(), JoinSet::new());
+        working.spawn(client.run());
         Self { shared, _working: working }
     }
 
     /// Asks it to look at the whole journal again, and to settle and seal all that it can, at once.
     pub(super) fn catch_up(&self) {
         self.shared.state().asked += 1;
+        self.shared.state().backlog.clear();
         self.shared.asked.notify_one();
     }
 
-    /// Waits until it has caught up, and ends it.
+    /// Waits until it has caught up, and ends it. It has `patience`, and [`PER_SESSION`] for each session that it prepares meanwhile.
     ///
     /// # Errors
     /// What keeps it from that when the time is up.
     pub(super) async fn finish(self, patience: Duration) -> Result<(), String> {
-        let deadline = Instant::now() + patience;
+        let begun = Instant::now();
         loop {
             {
                 let state = self.shared.state();
                 if state.done == state.asked {
                     return Ok(());
                 }
-                if Instant::now() > deadline {
+                let patience = patience + state.backlog.iter().map(|_| PER_SESSION).sum::<Duration>();
+                if begun.elapsed() > patience {
                     let why = &state.failure;
                     return Err(format!(
                         "clearing: in {patience:?} after healing not all is settled and sealed: {why:?}"
@@ -163,6 +171,7 @@ struct Client {
     /// The sessions that it has seen settled.
     settled: BTreeSet<u32>,
     keys_made: u64,
+    shared: Arc<Shared>,
 }
 
 fn unexpected(why: impl Into<String>) -> Refusal {
@@ -170,7 +179,8 @@ fn unexpected(why: impl Into<String>) -> Refusal {
 }
 
 impl Client {
-    async fn run(mut self, shared: Arc<Shared>) {
+    async fn run(mut self) {
+        let shared = self.shared.clone();
         let (mut begun, mut failures) = (0, 0);
         loop {
             let (asked, pace) = match &*shared.state() {
@@ -343,6 +353,7 @@ impl Client {
         let prepared: Vec<Entry> = unprepared.map(|code| entries::prepared(number, code)).collect();
         if !prepared.is_empty() {
             self.append(prepared, self.class(number.into())).await?;
+            self.shared.state().backlog.insert(number);
         }
         let finals = unsettled.iter().map(|code| entries::finals(number, code, &positions, accounts));
         let finals: Option<Vec<Vec<Entry>>> = finals.collect();
