@@ -12,7 +12,7 @@ from datetime import date, timedelta
 from functools import partial
 
 import pytest
-from kit import Cluster, Refused, Workers, eventually, expect_refusal, in_threads
+from kit import Cluster, Refused, Workers, eventually, expect_refusal, in_threads, wait_for
 from kit.protocol import ACCOUNT, CUTOFF, HOLD, PAYMENT, POST, REVERSAL, VOID
 from kit.protocol import CITY_CLASS, CREDIT, DEBIT, POSITION, POSTS, RECORD, RETURNS, REVERSES, ROLL, VOIDS
 
@@ -200,6 +200,8 @@ def check_sessions(cluster, journal):
     stored = journal.client.read(journal.name)
     told = [(one.seq, one.session, one.accounting_date, one.entry_hash) for one in stored]
     for node in cluster:
+        # A follower learns of the last entry's commit after its writer.
+        wait_for(f"{node.name} has applied every entry", lambda at=node: len(at.client.read(journal.name, consistency=1)) >= len(told))
         own = node.client.read(journal.name, consistency=1)
         assert [(one.seq, one.session, one.accounting_date, one.entry_hash) for one in own] == told, node.name
     dates, counts = {}, collections.Counter()
