@@ -84,13 +84,14 @@ async fn compare(
         reply => return Err(Finding(format!("{what} gave {reply}")).into()),
     };
     require!(got.len() == wanted.len(), "{what} gave {} entries instead of {}", got.len(), wanted.len());
-    for (got, wanted) in got.iter().zip(wanted) {
+    for (got, wanted) in got.iter().zip(wanted).filter(|(got, wanted)| got != wanted) {
         require!(
-            got == wanted || *got == without_newer_rules(wanted),
+            *got == without_newer_rules(wanted),
             "{what} gave an entry {} that is not the journal's entry {}",
             got.seq,
             wanted.seq
         );
+        print("warning    the client does not know the journal's rules that came with version 0.6.0")?;
     }
     Ok(())
 }
