@@ -165,7 +165,7 @@ impl Balances {
             hashes.extend(entry.raw_postings().map(|posting| self.hash(&posting)));
         }
         if are_several {
-            self.table.prefetch_items(hashes);
+            self.table.prefetch_items(hashes, |slot| slot.terms.iter().for_each(|terms| terms.prefetch()));
         }
     }
 

@@ -474,7 +474,9 @@ impl Journal {
     /// Makes the effects of a request final.
     pub(crate) fn settle(&mut self, effects: Effects, log_index: u64) {
         self.days.count(effects.counts);
-        for (line, position) in effects.posted.iter().zip(&effects.positions) {
+        for (line, position) in
+            effects.posted.iter().zip(&effects.positions).filter(|(_, it)| it.participant > 0)
+        {
             self.balances.keep_net(position.booking.session, line);
         }
         if let Some(since) = &mut self.since_cutoff {

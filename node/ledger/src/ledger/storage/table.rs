@@ -115,8 +115,8 @@ impl<V> ByteTable<V> {
     }
 
     /// Reads the slots, items and keys that searches for these hashes will find. Each of the three says where the next one is, so a single
-    /// search waits for memory three times. Here all searches take each step together.
-    pub(crate) fn prefetch_items(&self, hashes: &[u64]) {
+    /// search waits for memory three times. Here all searches take each step together. `follow` reads what a value points to.
+    pub(crate) fn prefetch_items(&self, hashes: &[u64], follow: impl Fn(&V)) {
         hashes.iter().for_each(|hash| self.prefetch(*hash));
         let mut numbers = Vec::with_capacity(hashes.len());
         numbers.extend(hashes.iter().filter_map(|hash| self.search(*hash, |_| true)));
@@ -125,6 +125,7 @@ impl<V> ByteTable<V> {
         }
         for number in &numbers {
             black_box(self.key(*number).first().copied());
+            follow(self.value(*number));
         }
     }
 
@@ -300,7 +301,7 @@ mod tests {
             let mut model: HashMap<String, usize> = HashMap::new();
             for (keys, keep) in rounds {
                 let (before, saved) = (table.len(), model.clone());
-                table.prefetch_items(&keys.iter().map(|key| hash(key.as_bytes())).collect::<Vec<_>>());
+                table.prefetch_items(&keys.iter().map(|key| hash(key.as_bytes())).collect::<Vec<_>>(), |_| {});
                 for key in keys {
                     let found = table.find(hash(key.as_bytes()), key.as_bytes()).map(|n| *table.value(n));
                     prop_assert_eq!(found, model.get(&key).copied());

@@ -109,10 +109,10 @@ impl Balances {
         }
     }
 
-    /// The request of this posting is accepted: the next checkpoint takes its net.
+    /// The request of this posting to a participant's position is accepted: the next checkpoint takes its net.
     #[inline]
     pub(crate) fn keep_net(&mut self, session: u32, line: &Line) {
-        if self.caps.covers(session) && self.terms(line.balance).is_some_and(|terms| terms.participant > 0) {
+        if self.caps.covers(session) {
             self.caps.changed.insert((session, line.balance));
         }
     }

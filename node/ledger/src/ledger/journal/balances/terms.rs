@@ -62,7 +62,11 @@ pub(super) struct Held {
 
 impl Held {
     /// What is reserved on a date: expired holds reserve nothing, whether or not their records are gone.
+    #[inline]
     pub(super) fn on(&self, date: BusinessDate) -> Totals {
+        if self.expiring.is_empty() {
+            return self.sums;
+        }
         let expired = self.expiring.range(..date);
         expired.fold(self.sums, |sums, (_, gone)| sums.less(*gone))
     }
@@ -111,6 +115,14 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
+    /// Reads something of each field, so that the processor's cache has them. They span several of its lines.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        let sums = [&self.held.sums, &self.unsettled, &self.pending].map(|sums| sums.debits == 0);
+        std::hint::black_box((sums, self.held.expiring.len(), self.limit.floor.is_some(), self.participant));
+    }
+
+    #[inline]
     pub(super) fn held(&self, date: BusinessDate) -> Totals {
         self.held.on(date)
     }
