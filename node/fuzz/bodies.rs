@@ -1,4 +1,4 @@
-//! What each fuzz target does with its bytes: the decoders of what this node has stored and of what other nodes send it.
+//! What each fuzz target does with its bytes: the decoders of what this node has stored and of what clients and other nodes send it.
 //!
 //! Shared by the targets in `fuzz_targets/`, which libFuzzer drives on a nightly toolchain, and by the ordinary tests
 //! (`tests/node/fuzz.rs`), which drive them over a corpus made from seeds. Invariant: whatever the bytes are, nothing panics, and
@@ -14,8 +14,10 @@ use tercet_ledger::ledger::{
     Command, CommandView, Ledger, Pair, ProposalBuilder, ProposalHeader, ProposalView,
 };
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalSettings};
+use tercet_proto::census;
+use tercet_proto::submission::Submission;
 use tercet_proto::topology::Topology;
-use tercet_proto::v1::{DurabilityClass, PeerAppendRequest, PeerLogEntry};
+use tercet_proto::v1::{AppendRequest, DurabilityClass, PeerAppendRequest, PeerLogEntry};
 use tercet_replica::raft::codec::{
     decode_membership, decode_vote, encode_membership, encode_vote, entry_from_wire, entry_to_wire,
     from_record, log_id_from_wire, log_id_to_wire, to_record, vote_from_wire, vote_to_wire,
@@ -53,6 +55,12 @@ pub(crate) fn record(bytes: &[u8]) {
         let is_blank = *tag == tercet_datadir::codec::TAG_BLANK;
         assert!(again == record || (is_blank && again.payload.is_empty()), "{again:?}");
     }
+}
+
+/// Decodes a client's append, which must mean what prost says.
+pub(crate) fn submission(bytes: &[u8]) {
+    let by_prost = census::decode_counted::<AppendRequest>(Bytes::copy_from_slice(bytes));
+    assert_eq!(Submission::decode(Bytes::copy_from_slice(bytes)), by_prost.map(Submission::from));
 }
 
 /// Decodes a leader's append request, and all in it.

@@ -31,6 +31,7 @@ mod date;
 mod day;
 mod encode;
 mod extras;
+mod fields;
 mod hash;
 mod lanes;
 pub mod merkle;
@@ -48,15 +49,17 @@ pub use creation::{
 };
 pub use date::BusinessDate;
 pub use day::{DAY_MAGIC, DAY_VERSION, DayRecord, DayRow, Placed};
-pub use encode::{encode_entry, encode_stored_entry, hidden_accounts};
+pub(crate) use encode::encode_fields;
+pub use encode::{AccountNames, encode_entry, encode_stored_entry, hidden_accounts};
 pub use extras::{AccountLimit, AccountRuleView, BodyView, Extras, LinkView};
+pub(crate) use fields::{EntryFields, LinkFields, PostingFields};
 pub use hash::{EntryHasher, HASH_BYTES, Hash, Sha256, StorePart, chain, sha256, store_part};
 pub use lanes::HashedEntry;
 #[doc(hidden)]
 pub use lanes::sha256_all;
 pub use reader::Reader;
 pub use result::{EntryResult, Refused};
-pub use view::{EntryView, PostingView, Postings, RawPosting, ReferenceView, ReferencesIter};
+pub use view::{EntryHead, EntryView, PostingView, Postings, RawPosting, ReferenceView, ReferencesIter};
 
 /// Version of the client part.
 pub const ENTRY_VERSION: u8 = 1;

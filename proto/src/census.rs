@@ -102,13 +102,39 @@ pub fn check<T: 'static>(message: &[u8]) -> Result<(), Refusal> {
     check_as(&|request| request.id == id, depth, message)
 }
 
+/// Why a request was not decoded.
+#[derive(Debug, PartialEq)]
+pub enum Undecoded {
+    /// [`check`] has refused it.
+    Refused(Refusal),
+    /// It is no such message.
+    Malformed(DecodeError),
+}
+
 /// Checks and decodes a request that has not passed through the codec.
+///
+/// # Errors
+/// It has too many elements, or is malformed.
+pub fn decode_counted<T: Message + Default + 'static>(message: Bytes) -> Result<T, Undecoded> {
+    check::<T>(&message).map_err(Undecoded::Refused)?;
+    T::decode(message).map_err(Undecoded::Malformed)
+}
+
+impl From<Undecoded> for Refusal {
+    fn from(undecoded: Undecoded) -> Self {
+        match undecoded {
+            Undecoded::Refused(refusal) => refusal,
+            Undecoded::Malformed(error) => Self::new(Reason::RequestMalformed, "", error.to_string()),
+        }
+    }
+}
+
+/// Like [`decode_counted`], with a refusal for either fault.
 ///
 /// # Errors
 /// REQUEST_TOO_LARGE, REQUEST_MALFORMED.
 pub fn decode<T: Message + Default + 'static>(message: Bytes) -> Result<T, Refusal> {
-    check::<T>(&message)?;
-    T::decode(message).map_err(|error| Refusal::new(Reason::RequestMalformed, "", error.to_string()))
+    Ok(decode_counted(message)?)
 }
 
 /// Like [`check`], for the type with this full name.

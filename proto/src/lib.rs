@@ -32,6 +32,8 @@ pub mod money;
 pub mod reason;
 pub mod refusal;
 pub mod roles;
+#[doc(hidden)]
+pub mod submission;
 pub mod text;
 pub mod tls;
 pub mod topology;

@@ -16,6 +16,7 @@ use prost::Message;
 use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tercet_replica::raft::group::Group;
 use tercet_replica::replica::Replica;
@@ -333,12 +334,20 @@ fn serve(desk: Desk, wanted: Wanted) -> Answer<Outcome> {
     .boxed()
 }
 
+/// Decodes a request as the gRPC service does.
+fn over_the_wire(request: &v1::AppendRequest) -> Result<Submission, Refusal> {
+    Ok(Submission::decode(request.encode_to_vec().into())?)
+}
+
 /// Appends, and lets the witness check before the appending node answers.
 fn appended(desk: Desk, request: v1::AppendRequest) -> Answer<v1::AppendResponse> {
     async move {
         let (begun, groups) = (Instant::now(), desk.replica.groups.running());
-        let (turn, geo) = (desk.turn_of(&request).await?, geo_group(&desk.replica, &request));
-        let appending = pin!(append(&desk.service, &desk.way, desk.caller, request.clone()));
+        let (turn, geo) = (
+            desk.turn_of(&request).await?,
+            geo_group(&desk.replica, &request.journal, request.durability_class()),
+        );
+        let appending = pin!(append(&desk.service, &desk.way, desk.caller, over_the_wire(&request)?));
         let response = in_turn(turn, geo.as_deref(), false, appending).await?;
         let holds = |group: &&Arc<Group>| group.state().ledger().journal(&request.journal).is_some();
         if let (Some(group), false) =
@@ -359,7 +368,7 @@ pub(super) fn appended_by(
     desk.caller.author = author;
     async move {
         if desk.caller.hops == 0 {
-            ensure_within_role(&desk.replica, desk.caller.author(), &request)?;
+            ensure_within_role(&desk.replica, desk.caller.author(), &over_the_wire(&request)?)?;
         }
         appended(desk, request).await
     }
@@ -382,7 +391,7 @@ fn streamed(desk: Desk, requests: Vec<v1::AppendRequest>) -> BoxFuture<'static, 
                 if at % 2 == 1 {
                     sleep(Duration::from_millis(2)).await;
                 }
-                let ticket = order.submit(&desk.service, Ok(request));
+                let ticket = order.submit(&desk.service, over_the_wire(&request));
                 drop(submitted);
                 order.answer(&desk.service, &desk.way, ticket).await
             });
@@ -395,7 +404,7 @@ fn streamed(desk: Desk, requests: Vec<v1::AppendRequest>) -> BoxFuture<'static, 
 fn appended_many(desk: Desk, requests: Vec<v1::AppendRequest>) -> Answer<Vec<StreamAnswer>> {
     async move {
         let mut many = Many::new(&desk.service, &desk.caller, requests.len());
-        requests.into_iter().for_each(|request| many.push(Ok(request)));
+        requests.iter().for_each(|request| many.push(over_the_wire(request)));
         Ok(many.append(&desk.way, false).await)
     }
     .boxed()
@@ -489,10 +498,10 @@ impl Forward for Way {
         &self,
         to: u64,
         caller: &Caller,
-        request: &v1::AppendRequest,
+        request: &Submission,
         _effect: Effect,
     ) -> Forwarded<v1::AppendResponse, Refusal> {
-        self.ask(to, caller.hops, &(caller.author.clone(), request.clone()), appended_by).await
+        self.ask(to, caller.hops, &(caller.author.clone(), request.message().into_owned()), appended_by).await
     }
 
     async fn create_journal(

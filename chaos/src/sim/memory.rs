@@ -94,7 +94,9 @@ impl State {
         };
         let command = PreparedCommand::append(request)?
             .with_witnesses(&Vec::from_iter((0..).zip(&request.entries).filter_map(witness)))?
-            .with_held_returns(&Vec::from_iter(HeldReturn::candidates(request).filter_map(held_return)))?;
+            .with_held_returns(&Vec::from_iter(
+                HeldReturn::candidates(&request.into()).filter_map(held_return),
+            ))?;
         let is_amendment = request.entries.iter().any(|entry| matches!(entry.body, Some(Body::Amendment(_))));
         if is_amendment { command.with_payment_rules() } else { Ok(command) }
     }

@@ -60,6 +60,7 @@ use std::sync::Arc;
 
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 
 use self::question::{Answer, Asks, Question};
@@ -113,7 +114,7 @@ pub trait Forward: Send + Sync {
         &self,
         to: u64,
         caller: &Caller,
-        request: &v1::AppendRequest,
+        request: &Submission,
         effect: Effect,
     ) -> impl Future<Output = Forwarded<v1::AppendResponse, Self::Refused>> + Send;
 

@@ -172,6 +172,30 @@ fn records_and_messages() {
 }
 
 #[test]
+fn a_clients_append_means_what_prost_says() {
+    let link = v1::Link {
+        relation: v1::link::Relation::Posts.into(),
+        key: "hold".into(),
+        content_hash: vec![9; 32].into(),
+    };
+    let post = Entry { kind: v1::entry::Kind::Post.into(), link: Some(link.into()), ..payment("post", 0) };
+    let hold = Entry {
+        kind: v1::entry::Kind::Hold.into(),
+        references: Some(v1::References { end_to_end_id: "e2e".into(), ..Default::default() }),
+        body: Some(v1::entry::Body::Hold(v1::HoldTerms { timeout_seconds: 30 }.into())),
+        ..payment("hold", 3)
+    };
+    let request = AppendRequest {
+        journal: "j".into(),
+        entries: vec![hold, post],
+        durability_class: 2,
+        brief_receipts: true,
+        ..Default::default()
+    };
+    run(&[request.encode_to_vec()], 10_000, bodies::submission);
+}
+
+#[test]
 fn snapshots() {
     run(&[snapshot()], 8_000, bodies::snapshot);
 }

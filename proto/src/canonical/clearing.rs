@@ -92,7 +92,7 @@ impl<'a> SettlementView<'a> {
 
     pub(super) fn write(
         body: &v1::Settlement,
-        postings: &[v1::Posting],
+        postings: &[super::PostingFields<'_>],
         out: &mut Vec<u8>,
     ) -> Result<(), Refusal> {
         let needed =

@@ -5,23 +5,32 @@
 
 use super::extras::{Shape, write_extras};
 use super::rules::{currency_code, is_name, is_new_account, is_reference, name_fault};
-use super::{BusinessDate, ENTRY_VERSION};
+use super::{BusinessDate, ENTRY_VERSION, EntryFields, PostingFields};
 use crate::limits::{
     MAX_ACCOUNT_BYTES, MAX_AMOUNT, MAX_KEY_BYTES, MAX_PAYLOAD_BYTES, MAX_POSTINGS, MIN_AMOUNT, MIN_POSTINGS,
 };
 use crate::reason::Reason;
 use crate::refusal::Refusal;
 use crate::text::quote;
+use crate::v1::Entry;
 use crate::v1::entry::Kind;
 use crate::v1::posting::Side;
-use crate::v1::{Entry, Posting, References};
+
+/// Which names the accounts of postings may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccountNames {
+    /// None with a hidden character.
+    New,
+    /// Those of a migrated journal, too, which may have hidden characters.
+    Stored,
+}
 
 /// Appends the client part of `entry` to `out`.
 ///
 /// # Errors
 /// A [`Refusal`] that names the first invalid field, relative to the entry. `out` is unchanged then.
 pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), Refusal> {
-    encode_with(entry, is_new_account, out)
+    encode_fields(&entry.into(), AccountNames::New, out).map(drop)
 }
 
 /// Like [`encode_entry`], but accounts may have hidden characters, as those of a migrated journal may.
@@ -29,7 +38,7 @@ pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), Refusal> {
 /// # Errors
 /// As [`encode_entry`].
 pub fn encode_stored_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), Refusal> {
-    encode_with(entry, |account| is_name(account, MAX_ACCOUNT_BYTES), out)
+    encode_fields(&entry.into(), AccountNames::Stored, out).map(drop)
 }
 
 /// The accounts of an entry's postings that only [`encode_stored_entry`] accepts.
@@ -38,9 +47,14 @@ pub fn hidden_accounts(entry: &Entry) -> impl Iterator<Item = &str> {
     accounts.filter(|account| !is_new_account(account) && is_name(account, MAX_ACCOUNT_BYTES))
 }
 
-fn encode_with(entry: &Entry, is_account: impl Fn(&str) -> bool, out: &mut Vec<u8>) -> Result<(), Refusal> {
+/// Like [`encode_entry`]. Returns the entry's kind and business date.
+pub(crate) fn encode_fields(
+    entry: &EntryFields<'_>,
+    names: AccountNames,
+    out: &mut Vec<u8>,
+) -> Result<(Kind, BusinessDate), Refusal> {
     let start = out.len();
-    let written = write_entry(entry, start, is_account, out);
+    let written = write_entry(entry, start, names, out);
     if written.is_err() {
         out.truncate(start);
     }
@@ -48,14 +62,14 @@ fn encode_with(entry: &Entry, is_account: impl Fn(&str) -> bool, out: &mut Vec<u
 }
 
 fn write_entry(
-    entry: &Entry,
+    entry: &EntryFields<'_>,
     start: usize,
-    is_account: impl Fn(&str) -> bool,
+    names: AccountNames,
     out: &mut Vec<u8>,
-) -> Result<(), Refusal> {
+) -> Result<(Kind, BusinessDate), Refusal> {
     let (kind, shape) = check_kind(entry.kind)?;
-    check_key(&entry.key)?;
-    let date = BusinessDate::of_field("business_date", &entry.business_date)?;
+    check_key(entry.key)?;
+    let date = BusinessDate::of_field("business_date", entry.business_date)?;
     check_posting_count(kind, shape, entry.postings.len())?;
     if entry.payload.len() > MAX_PAYLOAD_BYTES {
         let message = format!("{} bytes are more than {MAX_PAYLOAD_BYTES}", entry.payload.len());
@@ -71,18 +85,18 @@ fn write_entry(
     out.push(u8::try_from(entry.postings.len()).unwrap_or(0));
     let mut totals = Totals::default();
     for (at, posting) in entry.postings.iter().enumerate() {
-        write_posting(posting, at, &is_account, &mut totals, out)?;
+        write_posting(posting, at, names, &mut totals, out)?;
     }
     totals.check()?;
-    write_references(entry.references.as_ref(), out)?;
+    write_references(&entry.references, out)?;
     write_extras(entry, (kind, shape, date), out)?;
     out.extend_from_slice(&u32::try_from(entry.payload.len()).unwrap_or(0).to_le_bytes());
-    out.extend_from_slice(&entry.payload);
+    out.extend_from_slice(entry.payload);
     let total = u32::try_from(out.len() - start).unwrap_or(0);
     if let Some(place) = out.get_mut(start + 1..start + 5) {
         place.copy_from_slice(&total.to_le_bytes());
     }
-    Ok(())
+    Ok((kind, date))
 }
 
 fn check_kind(kind: i32) -> Result<(Kind, Shape), Refusal> {
@@ -111,17 +125,21 @@ fn check_posting_count(kind: Kind, shape: Shape, count: usize) -> Result<(), Ref
 }
 
 fn write_posting(
-    posting: &Posting,
+    posting: &PostingFields<'_>,
     at: usize,
-    is_account: impl Fn(&str) -> bool,
+    names: AccountNames,
     totals: &mut Totals,
     out: &mut Vec<u8>,
 ) -> Result<(), Refusal> {
     let refuse = |reason, name: &str, message: String| {
         Err(Refusal::new(reason, format!("postings[{at}].{name}"), message))
     };
-    if !is_account(&posting.account) {
-        return refuse(Reason::AccountInvalid, "account", name_fault(&posting.account, MAX_ACCOUNT_BYTES));
+    let is_account = match names {
+        AccountNames::New => is_new_account(posting.account),
+        AccountNames::Stored => is_name(posting.account, MAX_ACCOUNT_BYTES),
+    };
+    if !is_account {
+        return refuse(Reason::AccountInvalid, "account", name_fault(posting.account, MAX_ACCOUNT_BYTES));
     }
     let side = match Side::try_from(posting.side) {
         Ok(side @ (Side::Debit | Side::Credit)) => side,
@@ -135,7 +153,7 @@ fn write_posting(
         }
     };
     let Some(currency) = currency_code(posting.currency.as_bytes()) else {
-        let message = format!("{} is not three capital letters", quote(&posting.currency));
+        let message = format!("{} is not three capital letters", quote(posting.currency));
         return refuse(Reason::CurrencyInvalid, "currency", message);
     };
     totals.add(currency, side, amount);
@@ -147,23 +165,19 @@ fn write_posting(
     Ok(())
 }
 
-fn write_references(references: Option<&References>, out: &mut Vec<u8>) -> Result<(), Refusal> {
+fn write_references(references: &[&str; 6], out: &mut Vec<u8>) -> Result<(), Refusal> {
+    const NAMES: [&str; 6] = [
+        "message_id",
+        "instruction_id",
+        "end_to_end_id",
+        "transaction_id",
+        "clearing_system_reference",
+        "uetr",
+    ];
     let count_at = out.len();
     out.push(0);
-    let Some(references) = references else {
-        return Ok(());
-    };
-    let fields = [
-        ("message_id", &references.message_id),
-        ("instruction_id", &references.instruction_id),
-        ("end_to_end_id", &references.end_to_end_id),
-        ("transaction_id", &references.transaction_id),
-        ("clearing_system_reference", &references.clearing_system_reference),
-        ("uetr", &references.uetr),
-    ];
     let mut count = 0;
-    for (tag, (name, text)) in (1_u8..).zip(fields) {
-        // Empty means absent, as everywhere in protobuf.
+    for (tag, (name, text)) in (1_u8..).zip(NAMES.into_iter().zip(references)) {
         if text.is_empty() {
             continue;
         }

@@ -21,7 +21,7 @@ mod bodies;
 use self::bodies::{is_timeout, write_rule, write_timeout};
 use super::clearing::{AmendmentView, SealView, SettlementView};
 use super::rules::{currency_code, is_name, name_fault};
-use super::{BusinessDate, CanonicalError, HASH_BYTES, Hash, Reader};
+use super::{BusinessDate, CanonicalError, EntryFields, HASH_BYTES, Hash, LinkFields, PostingFields, Reader};
 use crate::limits::{MAX_ACCOUNT_BYTES, MAX_CURRENCIES, MAX_KEY_BYTES, MAX_PARTICIPANT_BYTES};
 use crate::reason::Reason;
 use crate::refusal::Refusal;
@@ -373,7 +373,7 @@ impl AccountLimit {
 
 /// Appends the extras of a client's entry to `out`.
 pub(super) fn write_extras(
-    entry: &v1::Entry,
+    entry: &EntryFields<'_>,
     (kind, shape, date): (Kind, Shape, BusinessDate),
     out: &mut Vec<u8>,
 ) -> Result<(), Refusal> {
@@ -386,7 +386,7 @@ pub(super) fn write_extras(
         out.push(u8::try_from(link.relation).unwrap_or(0));
         out.extend_from_slice(&u16::try_from(link.key.len()).unwrap_or(0).to_le_bytes());
         out.extend_from_slice(link.key.as_bytes());
-        out.extend_from_slice(&link.content_hash);
+        out.extend_from_slice(link.content_hash);
     }
     if let Some(expires_on) = check_expiry(entry, shape, date)? {
         flags |= EXPIRY;
@@ -404,7 +404,11 @@ pub(super) fn write_extras(
     Ok(())
 }
 
-fn check_link(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&v1::Link>, Refusal> {
+fn check_link<'e>(
+    entry: &'e EntryFields<'_>,
+    kind: Kind,
+    shape: Shape,
+) -> Result<Option<&'e LinkFields<'e>>, Refusal> {
     let refuse = |field: &str, message: String| Err(Refusal::new(Reason::LinkInvalid, field, message));
     let kind = kind.as_str_name();
     let link = match &entry.link {
@@ -418,12 +422,12 @@ fn check_link(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&v1:
         Some(_) if shape.links.is_empty() => return refuse("link", format!("a {kind} has none")),
         Some(link) => link,
     };
-    if !shape.links.contains(&link.relation()) {
+    if !shape.links.iter().any(|relation| *relation as i32 == link.relation) {
         let known: Vec<&str> = shape.links.iter().map(Relation::as_str_name).collect();
         return refuse("link.relation", format!("a {kind} needs {}", known.join(" or ")));
     }
-    if !is_name(&link.key, MAX_KEY_BYTES) {
-        return refuse("link.key", name_fault(&link.key, MAX_KEY_BYTES));
+    if !is_name(link.key, MAX_KEY_BYTES) {
+        return refuse("link.key", name_fault(link.key, MAX_KEY_BYTES));
     }
     if link.content_hash.len() != HASH_BYTES {
         let count = link.content_hash.len();
@@ -435,7 +439,7 @@ fn check_link(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&v1:
 }
 
 fn check_expiry(
-    entry: &v1::Entry,
+    entry: &EntryFields<'_>,
     shape: Shape,
     date: BusinessDate,
 ) -> Result<Option<BusinessDate>, Refusal> {
@@ -446,18 +450,18 @@ fn check_expiry(
     if !shape.may_expire {
         return refuse("only a HOLD expires".to_owned());
     }
-    if matches!(entry.body, Some(Body::Hold(_))) {
+    if matches!(entry.body.as_deref(), Some(Body::Hold(_))) {
         return refuse("a hold has an expiry date or a time-out, but not both".to_owned());
     }
-    match BusinessDate::parse(&entry.expires_on) {
+    match BusinessDate::parse(entry.expires_on) {
         Some(expires_on) if expires_on >= date => Ok(Some(expires_on)),
         Some(expires_on) => refuse(format!("{expires_on} is before the hold's business date, {date}")),
-        None => refuse(format!("{} is not a calendar date written YYYY-MM-DD", quote(&entry.expires_on))),
+        None => refuse(format!("{} is not a calendar date written YYYY-MM-DD", quote(entry.expires_on))),
     }
 }
 
-fn check_body(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&Body>, Refusal> {
-    let (found, needed) = match &entry.body {
+fn check_body<'e>(entry: &'e EntryFields<'_>, kind: Kind, shape: Shape) -> Result<Option<&'e Body>, Refusal> {
+    let (found, needed) = match entry.body.as_deref() {
         None if !shape.has_body => return Ok(None),
         None => ("none", kind),
         Some(Body::Account(_)) => ("account", Kind::Account),
@@ -469,7 +473,7 @@ fn check_body(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&Bod
         Some(Body::Amendment(_)) => ("amendment", Kind::Amendment),
     };
     if entry.body.is_some() && needed == kind {
-        return Ok(entry.body.as_ref());
+        return Ok(entry.body.as_deref());
     }
     let name = kind.as_str_name();
     let message = match &entry.body {
@@ -481,7 +485,7 @@ fn check_body(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&Bod
 
 fn write_body(
     body: &Body,
-    (date, postings): (BusinessDate, &[v1::Posting]),
+    (date, postings): (BusinessDate, &[PostingFields<'_>]),
     out: &mut Vec<u8>,
 ) -> Result<(), Refusal> {
     match body {

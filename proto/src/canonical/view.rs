@@ -232,6 +232,27 @@ impl<'a> EntryView<'a> {
     }
 }
 
+/// The first fields of a client part that is known to be valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EntryHead<'a> {
+    /// The idempotency key.
+    pub key: &'a str,
+    /// The business date.
+    pub business_date: BusinessDate,
+}
+
+impl<'a> EntryHead<'a> {
+    #[inline]
+    pub(crate) fn read(client_part: &'a [u8]) -> Result<Self, CanonicalError> {
+        let mut reader = Reader::new(client_part);
+        reader.array::<6>("version, length and kind")?;
+        let key_bytes = usize::from(reader.u16("key")?);
+        let key = str::from_utf8(reader.bytes(key_bytes, "key")?)
+            .or(Err(CanonicalError::Invalid { what: "key" }))?;
+        Ok(Self { key, business_date: BusinessDate::from_number(reader.u32("business date")?)? })
+    }
+}
+
 fn check_posting_count(shape: Shape, count: u8) -> Result<(), CanonicalError> {
     let fits = match count {
         0 => shape.may_be_empty,

@@ -3,7 +3,6 @@
 //! Invariant: a message and its encoding have the same names.
 
 use tercet_proto::canonical::{BodyView, EntryView};
-use tercet_proto::text::spelling::is_plain;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 
@@ -94,8 +93,4 @@ pub(crate) fn names_in<'e>(entry: &EntryView<'e>) -> impl Iterator<Item = (Name,
         extras.link.map(|link| link.key),
         rule,
     )
-}
-
-pub(crate) fn has_odd_names(entry: &v1::Entry) -> bool {
-    names_of(entry).any(|(_, name)| !is_plain(name))
 }

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tercet_ledger::records::timeout_key;
 use tercet_proto::canonical::sha256;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tokio::sync::{Notify, Semaphore};
@@ -146,17 +147,17 @@ impl Replica {
     pub fn posts_to_check<'a>(
         &self,
         group: &Group,
-        requests: impl Iterator<Item = &'a v1::AppendRequest>,
+        requests: impl Iterator<Item = &'a Submission>,
     ) -> Vec<String> {
         let now = Instant::now();
         let all = self.hold_timers.clocks.lock();
-        let has_due = |request: &&v1::AppendRequest| {
+        let has_due = |request: &&Submission| {
             let timers = all.get(&group.id()).and_then(|clocks| clocks.timers.get(request.journal.as_str()));
             timers.is_some_and(|timers| timers.due(now).next().is_some())
         };
-        let entries = requests.take_while(has_due).flat_map(|request| &request.entries);
+        let entries = requests.take_while(has_due).flat_map(Submission::entries);
         let posts = entries.filter(|entry| entry.kind() == v1::entry::Kind::Post);
-        posts.filter_map(|post| Some(post.link.as_ref()?.key.clone())).collect()
+        posts.filter_map(|post| Some(post.extras().link?.key.to_owned())).collect()
     }
 
     /// Voids those of the holds with these keys whose own time-out is due. One that cannot be voided now can still be posted: without a

@@ -356,7 +356,7 @@ impl AdminService {
     ) -> Result<Response<v1::RecordDrillResponse>, Status> {
         let caller = caller_of(&self.node, &request, self.from_peers)?;
         let request = drills::to_append(request.into_inner());
-        let appended = append_to_system(&self.node, &*self.node.peers, &caller, &request).await?;
+        let appended = append_to_system(&self.node, &*self.node.peers, &caller, &request.into()).await?;
         Ok(Response::new(v1::RecordDrillResponse { receipt: appended.receipts.into_iter().next() }))
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tercet_service::quota::Held;
 use tonic::{Code, Status};
@@ -39,10 +40,10 @@ pub(super) fn reserve_answer_bytes(
 /// OVERLOADED.
 pub(super) fn room_for_receipts(
     connection: Option<&Arc<Connection>>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     is_geo: bool,
 ) -> Result<Option<Held>, Refusal> {
-    let (Some(connection), true) = (connection, request.entries.len() > RECEIPTS_LOOSE) else {
+    let (Some(connection), true) = (connection, request.entry_count() > RECEIPTS_LOOSE) else {
         return Ok(None);
     };
     reserve_answer_bytes(connection, receipts_bytes(request), is_geo).map(Some)
@@ -55,7 +56,7 @@ pub(super) fn room_for_receipts(
 pub(super) async fn append_counted(
     node: &Node,
     caller: Caller,
-    request: v1::AppendRequest,
+    request: Submission,
 ) -> Result<v1::AppendResponse, Status> {
     // The node that the client has asked counts it, and not the one that it forwards it to.
     let mut counted = (caller.hops == 0).then(|| CountedAppend::new(&node.metrics));

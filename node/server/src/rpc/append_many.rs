@@ -9,10 +9,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use tercet_proto::census::Undecoded;
 use tercet_proto::limits::MAX_MANY_REQUESTS;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_proto::{census, v1};
+use tercet_proto::submission::Submission;
+use tercet_proto::v1;
 use tercet_service::quota::Held;
 use tonic::{Code, Status};
 
@@ -75,7 +77,7 @@ pub(super) async fn append(
     node: &Node,
     sender: &Sender,
     (requests, turn): (Vec<Bytes>, Option<Place>),
-    allow: impl Fn(&v1::AppendRequest) -> Result<(), Refusal>,
+    allow: impl Fn(&Submission) -> Result<(), Refusal>,
 ) -> Result<Appended, Refusal> {
     // A node whose group 0 does not run refuses the whole call.
     node.group_zero()?;
@@ -86,9 +88,9 @@ pub(super) async fn append(
     let mut journals: Vec<(String, usize)> = Vec::new();
     let mut geo = None;
     for encoded in requests {
-        let decoded = census::check::<v1::AppendRequest>(&encoded).and_then(|()| {
-            v1::AppendRequest::decode(encoded)
-                .map_err(|error| broken_stream(&Status::internal(error.to_string())))
+        let decoded = Submission::decode(encoded).map_err(|undecoded| match undecoded {
+            Undecoded::Refused(refusal) => refusal,
+            Undecoded::Malformed(error) => broken_stream(&Status::internal(error.to_string())),
         });
         let journal = decoded.as_ref().map_or("", |request| request.journal.as_str());
         match journals.last_mut() {
@@ -98,7 +100,7 @@ pub(super) async fn append(
         let allowed = decoded.and_then(|request| {
             allow(&request)?;
             if geo.is_none() && turn.is_some() {
-                geo = geo_group(node, &request);
+                geo = geo_group(node, &request.journal, request.class());
             }
             // The first one has the call's own place.
             let needs_place = connection.filter(|_| !places.is_empty());

@@ -16,6 +16,7 @@ use futures::future::{BoxFuture, Either};
 use futures::{FutureExt, Stream, StreamExt};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tercet_proto::v1::append_stream_response::Result as Ended;
 use tercet_service::quota::Held;
@@ -37,7 +38,7 @@ use crate::requests::stream::StreamOrder;
 const APPENDS_AT_ONCE: usize = 64;
 
 /// A request or its refusal, and its turn.
-type Read = (Result<v1::AppendRequest, Refusal>, Option<Place>);
+type Read = (Result<Submission, Refusal>, Option<Place>);
 
 /// The requests of a stream, each in its turn.
 struct Requests {
@@ -45,7 +46,7 @@ struct Requests {
     sieved: Option<Sieved>,
     /// How many messages have been read.
     count: u64,
-    waiting: Option<BoxFuture<'static, Called<v1::AppendRequest>>>,
+    waiting: Option<BoxFuture<'static, Called<Submission>>>,
 }
 
 impl Requests {
@@ -66,8 +67,10 @@ impl Requests {
             self.count += 1;
             let sieved = self.sieved.as_ref().filter(|_| request.entries.is_empty());
             match sieved.and_then(|sieved| Some((sieved, sieved.take(self.count - 1)?))) {
-                Some((sieved, arrived)) => self.waiting = Some(sieved.clone().called(arrived).boxed()),
-                None => return Poll::Ready(Some(Ok((Ok(request), None)))),
+                Some((sieved, arrived)) => {
+                    self.waiting = Some(sieved.clone().called(arrived, Submission::decode).boxed())
+                }
+                None => return Poll::Ready(Some(Ok((Ok(request.into()), None)))),
             }
         }
     }
@@ -97,7 +100,7 @@ pub(super) fn answers<W, F>(
     work: W,
 ) -> impl Stream<Item = Result<v1::AppendStreamResponse, Status>> + Send
 where
-    W: Fn(Result<v1::AppendRequest, Refusal>, (Option<Held>, Option<Place>)) -> F + Send,
+    W: Fn(Result<Submission, Refusal>, (Option<Held>, Option<Place>)) -> F + Send,
     F: Future<Output = Answered> + Send + 'static,
 {
     let (in_work, stopping) = (InWork::new(connection), Stopping::new(stopping));
@@ -116,7 +119,7 @@ where
 
 impl<W, F> Appends<W, F>
 where
-    W: Fn(Result<v1::AppendRequest, Refusal>, (Option<Held>, Option<Place>)) -> F,
+    W: Fn(Result<Submission, Refusal>, (Option<Held>, Option<Place>)) -> F,
     F: Future<Output = Answered> + Send + 'static,
 {
     /// HTTP/2 collects answers until none is ready, and then sends them. After that it may not poll again for long. So the requests

@@ -11,8 +11,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use prost::Message;
-use tercet_proto::census;
+use tercet_proto::census::Undecoded;
 use tercet_proto::refusal::Refusal;
 use tercet_service::turns::{self, Space};
 pub(super) use tercet_service::turns::{Place, Turns};
@@ -47,6 +46,9 @@ pub(super) enum Arrived {
     Kept(Bytes, Option<(Space, Held)>),
     Shed(Space),
 }
+
+/// Decodes a message.
+pub(super) type Decode<T> = fn(Bytes) -> Result<T, Undecoded>;
 
 /// What has become of a message.
 pub(super) enum Called<T> {
@@ -95,7 +97,7 @@ impl Sieved {
     }
 
     /// Waits for a message's turn, and decodes it.
-    pub(super) async fn called<T: Message + Default + 'static>(self, arrived: Arrived) -> Called<T> {
+    pub(super) async fn called<T>(self, arrived: Arrived, decode: Decode<T>) -> Called<T> {
         let Call { ref turns, connection, deadline, has_one_message: is_call, .. } = *self.0;
         let patience = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let (bytes, _memory) = match arrived {
@@ -110,12 +112,12 @@ impl Sieved {
             Ok(place) => place,
             Err(refusal) => return Called::Refused(refusal),
         };
-        if let Err(refusal) = census::check::<T>(&bytes) {
-            return Called::Refused(refusal);
-        }
-        let decoded = match T::decode(bytes) {
+        let decoded = match decode(bytes) {
             Ok(decoded) => decoded,
-            Err(error) => return Called::Malformed(Status::internal(error.to_string())),
+            Err(Undecoded::Refused(refusal)) => return Called::Refused(refusal),
+            Err(Undecoded::Malformed(error)) => {
+                return Called::Malformed(Status::internal(error.to_string()));
+            }
         };
         if message.bytes >= LARGE_BYTES {
             // Checking and hashing it take as long again.
@@ -129,16 +131,14 @@ impl Sieved {
 ///
 /// # Errors
 /// OVERLOADED, REQUEST_TOO_LARGE, REQUEST_MALFORMED.
-pub(super) async fn in_turn<T: Message + Default + 'static>(
-    request: &mut Request<T>,
-) -> Result<Option<Place>, Refusal> {
-    let Some(sieved) = Sieved::of(request).cloned() else { return Ok(None) };
-    let Some(arrived) = sieved.take(0) else { return Ok(None) };
-    match sieved.called(arrived).await {
-        Called::Turn(message, place) => {
-            *request.get_mut() = message;
-            Ok(Some(place))
-        }
+pub(super) async fn in_turn<M, T: From<M>>(
+    request: Request<M>,
+    decode: Decode<T>,
+) -> Result<(Request<T>, Option<Place>), Refusal> {
+    let taken = Sieved::of(&request).and_then(|sieved| Some((sieved.clone(), sieved.take(0)?)));
+    let Some((sieved, arrived)) = taken else { return Ok((request.map(T::from), None)) };
+    match sieved.called(arrived, decode).await {
+        Called::Turn(message, place) => Ok((request.map(|_| message), Some(place))),
         Called::Refused(refusal) => Err(refusal),
         Called::Malformed(status) => Err(super::named::broken_stream(&status)),
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, Either};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
+use tercet_proto::submission::Submission;
 use tercet_proto::tls::Who;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -207,7 +208,7 @@ fn counts_at_once(path: &str) -> bool {
 pub(super) fn ensure_append(
     node: &Node,
     connection: Option<&Connection>,
-    request: &tercet_proto::v1::AppendRequest,
+    request: &Submission,
 ) -> Result<(), Refusal> {
     let is_restricted = judged(node, connection)
         .is_some_and(|((_, who), table)| !table.allows_in(who, Act::Clear, &request.journal));

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use futures::Stream;
 use prost::Message;
+use tercet_proto::census::decode_counted;
 use tercet_proto::limits::{DEFAULT_JOURNAL_PAGE, MAX_JOURNAL_PAGE};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tercet_service::quota::Held;
 use tonic::{Request, Response, Status, Streaming};
@@ -51,11 +53,7 @@ impl LedgerService {
         if self.from_peers { Ok(()) } else { guard::ensure(&self.node, connection, act, journal) }
     }
 
-    fn judge_append(
-        &self,
-        connection: Option<&Connection>,
-        request: &v1::AppendRequest,
-    ) -> Result<(), Refusal> {
+    fn judge_append(&self, connection: Option<&Connection>, request: &Submission) -> Result<(), Refusal> {
         if self.from_peers { Ok(()) } else { guard::ensure_append(&self.node, connection, request) }
     }
 
@@ -190,12 +188,14 @@ impl LedgerService {
 
     pub(super) async fn append(
         &self,
-        mut request: Request<v1::AppendRequest>,
+        request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
-        let turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
+        let (request, turn) = bulk::in_turn(request, Submission::decode).await.map_err(refuse)?;
         let caller = caller_of(&self.node, &request, self.from_peers)?;
         self.judge_append(Visitor::of(&request).map(|one| &**one), request.get_ref()).map_err(refuse)?;
-        let geo = turn.as_ref().and_then(|_| geo_group(&self.node, request.get_ref()));
+        let geo = turn
+            .as_ref()
+            .and_then(|_| geo_group(&self.node, &request.get_ref().journal, request.get_ref().class()));
         let room =
             room_for_receipts(Visitor::of(&request), request.get_ref(), geo.is_some()).map_err(refuse)?;
         let request = request.into_inner();
@@ -222,12 +222,15 @@ impl LedgerService {
         let (service, at, of_stream) = (self.clone(), connection.clone(), order.clone());
         // Each request of class `geo` holds a clone while it is in work. Those behind it may have to wait for the remote site, too.
         let geo_in_work = Arc::new(());
-        let work = move |request: Result<v1::AppendRequest, Refusal>,
+        let work = move |request: Result<Submission, Refusal>,
                          (place, turn): (Option<Held>, Option<Place>)| {
             let (service, order) = (service.clone(), of_stream.clone());
             // That of a request without a turn is not known.
             let journal = request.as_ref().ok().map(|request| request.journal.clone());
-            let geo = request.as_ref().ok().and_then(|request| geo_group(&service.node, request));
+            let geo = request
+                .as_ref()
+                .ok()
+                .and_then(|request| geo_group(&service.node, &request.journal, request.class()));
             let own_geo = geo.as_ref().map(|_| geo_in_work.clone());
             let is_behind_geo = Arc::strong_count(&geo_in_work) > 1;
             let geo = geo.or_else(|| service.group_of(journal.as_ref().filter(|_| is_behind_geo)?));
@@ -268,15 +271,16 @@ impl LedgerService {
 
     pub(super) async fn append_many(
         &self,
-        mut request: Request<v1::AppendManyRequest>,
+        request: Request<v1::AppendManyRequest>,
     ) -> Result<Response<v1::AppendManyResponse>, Status> {
-        let turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
+        let (request, turn) =
+            bulk::in_turn(request, decode_counted::<v1::AppendManyRequest>).await.map_err(refuse)?;
         let sender = append_many::Sender {
             caller: caller_of(&self.node, &request, self.from_peers)?,
             connection: Visitor::of(&request).cloned(),
             is_retry: attempts::is_retry(request.metadata().as_ref()),
         };
-        let allow = |one: &v1::AppendRequest| self.judge_append(sender.connection.as_deref(), one);
+        let allow = |one: &Submission| self.judge_append(sender.connection.as_deref(), one);
         let requests = request.into_inner().requests;
         let appended =
             append_many::append(&self.node, &sender, (requests, turn), allow).await.map_err(refuse)?;

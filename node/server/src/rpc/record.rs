@@ -39,7 +39,7 @@ pub(super) async fn append(
     let request =
         v1::AppendRequest { journal: JOURNAL.to_owned(), entries: vec![entry], ..Default::default() };
     let caller = Caller { hops: 0, author };
-    let appended = append_to_system(node, &*node.peers, &caller, &request).await?;
+    let appended = append_to_system(node, &*node.peers, &caller, &request.into()).await?;
     Ok(appended.receipts.iter().all(|receipt| receipt.replayed))
 }
 

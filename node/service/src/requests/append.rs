@@ -23,10 +23,11 @@ use std::sync::Arc;
 
 use tercet_ledger::conversion;
 use tercet_ledger::records::AS_WRITER;
-use tercet_proto::canonical::hidden_accounts;
+use tercet_proto::canonical::{EntryView, hidden_accounts};
 use tercet_proto::limits::{MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
@@ -65,7 +66,7 @@ pub async fn append<W: Forward>(
     service: &Service,
     way: &W,
     caller: Caller,
-    request: v1::AppendRequest,
+    request: Submission,
 ) -> Result<v1::AppendResponse, W::Refused> {
     // Only nodes write into the system's journals, and whatever has been forwarded comes from a node.
     if caller.hops > 0 && request.journal.starts_with(RESERVED_JOURNAL_PREFIX) {
@@ -76,7 +77,7 @@ pub async fn append<W: Forward>(
 
 /// A client's request that is valid, and counts as in flight.
 pub(super) struct Admitted {
-    pub(super) request: v1::AppendRequest,
+    pub(super) request: Submission,
     /// Whether a bundle without an answer may have booked it.
     pub(super) is_attempted: bool,
     /// Whether the leader checks it beforehand, so that it cannot be part of a bundle.
@@ -91,30 +92,25 @@ pub(super) struct Admitted {
 }
 
 impl Admitted {
-    pub(super) fn new(
-        service: &Service,
-        caller: &Caller,
-        request: v1::AppendRequest,
-    ) -> Result<Self, Refusal> {
+    pub(super) fn new(service: &Service, caller: &Caller, request: Submission) -> Result<Self, Refusal> {
         let role_check = RoleCheck::of(service, caller.author.as_ref(), &request.journal);
         if caller.hops > 0 {
             permission::ensure_within_role(service, caller.author(), &request)?;
         }
-        let prepared =
-            PreparedCommand::append_covering(&request, caller.author(), &clearing::covers(&request))
-                .or_else(|refusal| prepare_for_known_accounts(service, &request, caller.author(), refusal));
-        let mut prepared = prepared?;
-        if let Some(field) = field_of_level_six(&request) {
+        let unusual = request.unusual();
+        let covers = unusual.map(clearing::covers).unwrap_or_default();
+        let mut prepared = PreparedCommand::append_covering(&request, caller.author(), &covers)
+            .or_else(|refusal| prepare_for_known_accounts(service, &request, caller.author(), refusal))?;
+        if let Some(field) = unusual.and_then(field_of_level_six) {
             service.ensure_level(conversion::LEVEL, field)?;
         }
-        let has = |kind| request.entries.iter().any(|entry| entry.kind() == kind);
-        let is_restricted = (has(Kind::Void) || has(Kind::Account)) && role_check.is_some();
-        let is_mark = |entry: &v1::Entry| entry.kind() == Kind::Note && entry.key.starts_with(AS_WRITER);
-        if has(Kind::Account) && (is_restricted || request.entries.iter().any(is_mark)) {
+        let is_restricted = (request.has(Kind::Void) || request.has(Kind::Account)) && role_check.is_some();
+        let is_mark = |entry: EntryView<'_>| entry.kind() == Kind::Note && entry.key().starts_with(AS_WRITER);
+        if request.has(Kind::Account) && (is_restricted || request.entries().any(is_mark)) {
             service.ensure_level(conversion::LEVEL, "account")?;
             prepared = prepared.by_writer()?;
         }
-        let is_checked = takes_checked_path(&request) || dates::has_early_entry(service, &request);
+        let is_checked = unusual.is_some_and(takes_checked_path) || dates::has_early_entry(service, &request);
         let prepared = Arc::new(prepared);
         let zones = service.topology.zones.iter().map(|zone| zone.name.as_str());
         ensure_receipts_fit(&request, zones)?;
@@ -186,11 +182,11 @@ async fn append_checked(
     author: &str,
     admitted: &Admitted,
 ) -> Local<v1::AppendResponse> {
-    let request = &admitted.request;
+    let request = &*admitted.request.message();
     let review = review::Review { service, group, author, request };
     let checked = async {
         review.check_mixed_steps().map_err(NoReadPoint::Refused)?;
-        dates::check(service, group, request).map_err(NoReadPoint::Refused)?;
+        dates::check(service, group, &admitted.request).map_err(NoReadPoint::Refused)?;
         clearing::check_class_raise(group, request).map_err(NoReadPoint::Refused)?;
         seal::check(service, group, request).await?;
         doubts::check(service, group, request).await?;
@@ -217,11 +213,12 @@ async fn append_checked(
 #[cold]
 fn prepare_for_known_accounts(
     service: &Service,
-    request: &v1::AppendRequest,
+    request: &Submission,
     author: &str,
     refusal: Refusal,
 ) -> Result<PreparedCommand, Refusal> {
-    let hidden: BTreeSet<&str> = request.entries.iter().flat_map(hidden_accounts).collect();
+    let message = request.message();
+    let hidden: BTreeSet<&str> = message.entries.iter().flat_map(hidden_accounts).collect();
     let has_all = |group: &Arc<Group>| {
         let ledger = group.state().ledger();
         let has = |journal: &Journal, account| !journal.balances(Some(account), None, 1, u64::MAX).is_empty();
@@ -239,9 +236,8 @@ fn prepare_for_known_accounts(
 }
 
 /// How much memory a request may need: the entries that it is about are read and proposed with it.
-fn bytes_in_work(request: &v1::AppendRequest, prepared: &PreparedCommand) -> usize {
-    let links = request.entries.iter().filter(|entry| entry.link.is_some()).count();
-    let targets = links.saturating_mul(LARGEST_TARGET_BYTES).min(MAX_TARGETS_BYTES);
+fn bytes_in_work(request: &Submission, prepared: &PreparedCommand) -> usize {
+    let targets = request.link_count().saturating_mul(LARGEST_TARGET_BYTES).min(MAX_TARGETS_BYTES);
     let bytes = prepared.len_bytes();
     // The largest request must always find room in a node that does nothing else.
     bytes.max((bytes + targets).min(MAX_REQUEST_BYTES))
@@ -278,7 +274,7 @@ async fn ensure_allowed(group: &Arc<Group>, prepared: &Arc<PreparedCommand>) -> 
 }
 
 /// A leader's refusal as the caller gets it.
-async fn explain_refusal(group: &Arc<Group>, request: &v1::AppendRequest, refusal: Refusal) -> Refusal {
+async fn explain_refusal(group: &Arc<Group>, request: &Submission, refusal: Refusal) -> Refusal {
     if matches!(refusal.reason, Reason::KeyConflict | Reason::ConditionFailed) {
         let refusal = clearing::name_first_entry(group, &request.journal, refusal).await;
         return once_placed(group, &request.journal, refusal).await;
@@ -306,7 +302,7 @@ async fn once_placed(group: &Arc<Group>, journal: &str, refusal: Refusal) -> Ref
 /// Completes the receipts of refused entries, and waits for the payments that they rest on.
 async fn explain_receipts(
     group: &Arc<Group>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     receipts: &mut [v1::Receipt],
 ) -> Result<(), Refusal> {
     fate::add_to_receipts(group, request, receipts).await;
@@ -341,8 +337,8 @@ async fn ensure_affordable(group: &Arc<Group>, prepared: &Arc<PreparedCommand>) 
 /// `refusal`, or OUTCOME_UNKNOWN if the journal has an entry of the request. A client without an answer sends its request again. If that is
 /// refused, the client may pay by another way, although the first request is in the log and takes effect later. A key that is not found
 /// proves nothing: the first request may still be under way.
-async fn unless_known(group: &Arc<Group>, request: &v1::AppendRequest, refusal: Refusal) -> Refusal {
-    let keys: Vec<String> = request.entries.iter().map(|entry| entry.key.clone()).collect();
+async fn unless_known(group: &Arc<Group>, request: &Submission, refusal: Refusal) -> Refusal {
+    let keys: Vec<String> = request.keys().map(str::to_owned).collect();
     let (group, journal) = (group.clone(), request.journal.clone());
     let look_up = move || -> Result<Option<(String, u64)>, LedgerError> {
         for key in keys {
@@ -368,12 +364,12 @@ async fn unless_known(group: &Arc<Group>, request: &v1::AppendRequest, refusal: 
 async fn propose_here(
     replica: &Replica,
     group: &Arc<Group>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     prepared: Arc<PreparedCommand>,
     is_restricted: bool,
 ) -> Local<v1::AppendResponse> {
     // Boxed, so that the futures of other requests do not carry their sizes.
-    let proposed = if request.entries.iter().any(|entry| entry.link.is_some()) {
+    let proposed = if request.link_count() > 0 {
         Box::pin(propose_linked(replica, group, request, &prepared, is_restricted)).await
     } else if prepared.len_bytes() > WHOLE_BYTES_MAX {
         Box::pin(propose_large(group, prepared)).await
@@ -385,16 +381,14 @@ async fn propose_here(
 
 async fn into_answer(
     group: &Arc<Group>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     proposed: Proposed,
 ) -> Local<v1::AppendResponse> {
     match proposed {
         Proposed::Done { outcome: Outcome::Appended { entries, class, .. }, attestation } => {
             match receipts(group, request, (&entries, class), &attestation).await {
                 Ok(mut receipts) => {
-                    if request.on_refusal() == v1::append_request::OnRefusal::Record
-                        && receipts.iter().any(|receipt| receipt.seq == 0)
-                    {
+                    if request.records_refusals() && receipts.iter().any(|receipt| receipt.seq == 0) {
                         Box::pin(clearing::name_first_entries(group, &request.journal, &mut receipts)).await;
                     }
                     if receipts.iter().any(|receipt| receipt.refused.is_some())
@@ -404,7 +398,7 @@ async fn into_answer(
                     }
                     Local::Done(v1::AppendResponse {
                         receipts,
-                        net_limits: request.net_limits,
+                        net_limits: request.unusual().is_some_and(|request| request.net_limits),
                         warnings: Vec::new(),
                     })
                 }
@@ -421,7 +415,7 @@ async fn into_answer(
 async fn propose_linked(
     replica: &Replica,
     group: &Arc<Group>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     prepared: &PreparedCommand,
     is_restricted: bool,
 ) -> Proposed {
@@ -450,8 +444,8 @@ async fn propose_linked(
 }
 
 /// For each entry, the key that its link names.
-fn links_of(request: &v1::AppendRequest) -> impl Iterator<Item = Option<String>> {
-    request.entries.iter().map(|entry| entry.link.as_ref().map(|link| link.key.clone()))
+fn links_of(request: &Submission) -> impl Iterator<Item = Option<String>> {
+    request.links().map(|key| key.map(str::to_owned))
 }
 
 /// The contents of the entries that the links name, as far as this node has applied them.

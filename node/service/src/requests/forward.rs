@@ -8,6 +8,7 @@ use std::future::Future;
 use tercet_proto::client::{EPOCH_METADATA, never_sent};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tercet_proto::v1::ledger_client::LedgerClient;
 use tonic::metadata::MetadataValue;
@@ -80,10 +81,10 @@ impl Forward for Peers {
         &self,
         to: u64,
         caller: &Caller,
-        request: &v1::AppendRequest,
+        request: &Submission,
         effect: Effect,
     ) -> Forwarded<v1::AppendResponse, Status> {
-        let sent = forwarded_for(self, request.clone(), caller);
+        let sent = forwarded_for(self, request.message().into_owned(), caller);
         if effect.bytes() > WHOLE_BYTES_MAX {
             let sent = upload(self, to, sent, effect.patience()).await;
             return sent.map(Response::into_inner).map_err(unanswered);

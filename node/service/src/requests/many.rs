@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tercet_proto::limits::{MAX_REQUEST_BYTES, MAX_REQUEST_ENTRIES, MAX_RESPONSE_BYTES};
 use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
-use tercet_proto::v1;
+use tercet_proto::submission::Submission;
 use tokio::time::Instant;
 
 use super::append::Admitted;
@@ -59,12 +59,12 @@ impl<'a> Many<'a> {
     }
 
     /// Takes the message's next request, or the refusal that it has met on its way here.
-    pub fn push(&mut self, request: Result<v1::AppendRequest, Refusal>) {
+    pub fn push(&mut self, request: Result<Submission, Refusal>) {
         let queued = request.and_then(|request| self.enqueue(request));
         self.answers.push(queued.err().map(|refusal| Err(refusal.into_message())));
     }
 
-    fn enqueue(&mut self, request: v1::AppendRequest) -> Result<(), Refusal> {
+    fn enqueue(&mut self, request: Submission) -> Result<(), Refusal> {
         let mut admitted = Admitted::new(self.service, self.caller, request)?;
         admitted.take_geo_share_early(self.service)?;
         let receipts = receipts_bytes_max(&admitted.request, self.zones_bytes);
@@ -164,7 +164,7 @@ fn bundle_len(requests: &[Admitted]) -> usize {
     let (mut bytes, mut entries) = (0, 0);
     let fitting = requests.iter().take_while(|one| {
         bytes += one.len_bytes();
-        entries += one.request.entries.len();
+        entries += one.request.entry_count();
         bytes <= MAX_REQUEST_BYTES && entries <= MAX_REQUEST_ENTRIES
     });
     fitting.count().max(1).min(requests.len())

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use tercet_ledger::access::Act;
 use tercet_ledger::records::{is_delivery_key, is_reserved_key, resembles_reserved_key};
-use tercet_proto::canonical::EntryView;
+use tercet_proto::canonical::{EntryView, PostingView};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::text::spelling::plain_form;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
@@ -25,19 +26,20 @@ const ENTRIES_AT_ONCE: usize = 64;
 
 /// What an append needs to be allowed: as much as its strongest entry.
 #[must_use]
-pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
+pub fn act_of(replica: &Replica, request: &Submission) -> Act {
     let is_control = |entry: &v1::Entry| {
         matches!(entry.kind(), Kind::Cutoff | Kind::Session)
             || entry.kind().needs_level_two()
             || entry.kind() == Kind::Account && !may_concern_wallet(replica, &request.journal, entry)
     };
-    let is_record = |entry: &v1::Entry| {
-        resembles_reserved_key(&entry.key)
-            || entry.link.as_ref().is_some_and(|link| is_reserved_key(&link.key))
+    let is_record = |entry: EntryView<'_>| {
+        resembles_reserved_key(entry.key())
+            || entry.extras().link.is_some_and(|link| is_reserved_key(link.key))
     };
     let is_reserved = || {
-        request.entries.iter().any(is_record)
-            || posts_to_reserved_account(replica, &request.journal, &request.entries)
+        let entries = Vec::from_iter(request.entries());
+        entries.iter().copied().any(is_record)
+            || posts_to_reserved_account(replica, &request.journal, &entries)
     };
     let is_progress = |entry: &v1::Entry| {
         is_delivery_key(&entry.key)
@@ -45,9 +47,10 @@ pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
             && entry.postings.is_empty()
             && entry.link.is_none()
     };
-    if !request.entries.is_empty() && request.entries.iter().all(is_progress) {
+    let unusual = request.unusual().map_or(&[][..], |request| &request.entries);
+    if !unusual.is_empty() && unusual.iter().all(is_progress) {
         Act::Deliver
-    } else if request.entries.iter().any(is_control) || is_reserved() {
+    } else if unusual.iter().any(is_control) || is_reserved() {
         Act::Clear
     } else {
         Act::Append
@@ -59,11 +62,7 @@ pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
 ///
 /// # Errors
 /// PERMISSION_DENIED.
-pub fn ensure_within_role(
-    replica: &Replica,
-    author: &str,
-    request: &v1::AppendRequest,
-) -> Result<(), Refusal> {
+pub fn ensure_within_role(replica: &Replica, author: &str, request: &Submission) -> Result<(), Refusal> {
     let Some(table) = replica.access_table() else { return Ok(()) };
     let needed = act_of(replica, request);
     let allows = |who: &Who, act| table.allows_in(who, act, &request.journal);
@@ -104,7 +103,7 @@ impl RoleCheck {
         &self,
         replica: &Replica,
         group: &Group,
-        request: &v1::AppendRequest,
+        request: &Submission,
     ) -> Result<(), NoReadPoint> {
         group.linearizable_point(None, REQUEST_TIMEOUT).await?;
         ensure_within_role(replica, &self.author, request).map_err(NoReadPoint::Refused)
@@ -122,13 +121,14 @@ pub(super) fn is_restricted(replica: &Replica, author: &str, journal: &str) -> b
 /// Refuses a restricted author's VOID of a hold that it may not post. `witnesses` are the contents of the request's targets, by entry.
 pub(super) fn ensure_may_void(
     replica: &Replica,
-    request: &v1::AppendRequest,
+    request: &Submission,
     witnesses: &[(u32, Vec<u8>)],
 ) -> Result<(), Refusal> {
+    let kinds = Vec::from_iter(request.entries().map(|entry| entry.kind()));
     for (at, content) in witnesses {
-        if request.entries.get(*at as usize).is_some_and(|entry| entry.kind() == Kind::Void)
+        if kinds.get(*at as usize) == Some(&Kind::Void)
             && let Ok(hold) = EntryView::of_content(content)
-            && posts_to_reserved_account(replica, &request.journal, &[hold.to_proto()])
+            && posts_to_reserved_account(replica, &request.journal, &[hold])
         {
             let why = "the hold has a posting on a reserved account, so only a clearing operator may void it";
             return Err(Refusal::new(Reason::PermissionDenied, format!("entries[{at}].link"), why));
@@ -147,7 +147,7 @@ fn may_concern_wallet(replica: &Replica, journal: &str, entry: &v1::Entry) -> bo
     known.unwrap_or(matches!(rule.role(), Role::Customer | Role::Unspecified))
 }
 
-fn posts_to_reserved_account(replica: &Replica, name: &str, entries: &[v1::Entry]) -> bool {
+fn posts_to_reserved_account(replica: &Replica, name: &str, entries: &[EntryView<'_>]) -> bool {
     let Some(group) = replica.group_or_zero(name) else { return false };
     // The set is shared, so the ledger is not locked while the postings are compared.
     let found = group
@@ -156,16 +156,16 @@ fn posts_to_reserved_account(replica: &Replica, name: &str, entries: &[v1::Entry
         .journal(name)
         .map(|journal| (journal.reserved_accounts(), journal.is_production()));
     let Some((reserved, is_production)) = found else { return false };
-    let is_marked = |posting: &v1::Posting| {
-        reserved.contains(&posting.account) || reserved.contains(&plain_form(&posting.account))
+    let is_marked = |posting: PostingView<'_>| {
+        reserved.contains(posting.account) || reserved.contains(&plain_form(posting.account))
     };
-    let is_reserved_by_default = |entries: &[v1::Entry]| {
+    let is_reserved_by_default = |entries: &[EntryView<'_>]| {
         let ledger = group.state().ledger();
         ledger
             .journal(name)
             .is_some_and(|journal| entries.iter().any(|entry| journal.reserves_by_default(entry)))
     };
-    !reserved.is_empty() && entries.iter().flat_map(|entry| &entry.postings).any(is_marked)
+    !reserved.is_empty() && entries.iter().flat_map(EntryView::postings).any(is_marked)
         || is_production && entries.chunks(ENTRIES_AT_ONCE).any(is_reserved_by_default)
 }
 

@@ -8,8 +8,8 @@ use prost::Message;
 use tercet_proto::limits::{MAX_KEY_BYTES, MAX_REQUEST_ENTRIES, MAX_RESPONSE_BYTES, READ_MESSAGE_BYTES};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
-use tercet_proto::v1::append_request::OnRefusal;
 
 /// Size of a receipt without its texts: three hashes, numbers, a date, flags, and all length fields.
 const RECEIPT_BYTES: usize = 168;
@@ -51,21 +51,20 @@ impl Filling {
 }
 
 /// Size of a receipt without its key and its zones.
-fn receipt_bytes(request: &v1::AppendRequest) -> usize {
-    let refused = if request.on_refusal() == OnRefusal::Record { REFUSED_BYTES } else { 0 };
+fn receipt_bytes(request: &Submission) -> usize {
+    let refused = if request.records_refusals() { REFUSED_BYTES } else { 0 };
     RECEIPT_BYTES + request.journal.len() + refused
 }
 
 /// Estimated size of a request's receipts, with keys and zones of the usual length. Limited to that of the largest request.
-pub fn receipts_bytes(request: &v1::AppendRequest) -> usize {
+pub fn receipts_bytes(request: &Submission) -> usize {
     let each = receipt_bytes(request) + 2 * MAX_KEY_BYTES;
-    request.entries.len().min(MAX_REQUEST_ENTRIES) * each
+    request.entry_count().min(MAX_REQUEST_ENTRIES) * each
 }
 
 /// The most that the receipts of a valid request take, if the names of all zones take `zones_bytes` in one.
-pub(super) fn receipts_bytes_max(request: &v1::AppendRequest, zones_bytes: usize) -> usize {
-    let keys: usize = request.entries.iter().map(|entry| entry.key.len()).sum();
-    request.entries.len() * (receipt_bytes(request) + zones_bytes) + keys
+pub(super) fn receipts_bytes_max(request: &Submission, zones_bytes: usize) -> usize {
+    request.entry_count() * (receipt_bytes(request) + zones_bytes) + request.key_bytes()
 }
 
 /// Refuses a request whose receipts together could be too large. `zones` are those that may hold an entry.
@@ -73,17 +72,16 @@ pub(super) fn receipts_bytes_max(request: &v1::AppendRequest, zones_bytes: usize
 /// # Errors
 /// REQUEST_TOO_LARGE.
 pub fn ensure_receipts_fit<'z>(
-    request: &v1::AppendRequest,
+    request: &Submission,
     zones: impl Iterator<Item = &'z str>,
 ) -> Result<(), Refusal> {
     let zones: usize = zones.map(|zone| zone.len() + 2).sum();
     let each = receipt_bytes(request) + zones;
-    let count = request.entries.len();
+    let count = request.entry_count();
     if count.saturating_mul(each + MAX_KEY_BYTES) <= MAX_RESPONSE_BYTES {
         return Ok(());
     }
-    let keys: usize = request.entries.iter().map(|entry| entry.key.len()).sum();
-    let bytes = count.saturating_mul(each).saturating_add(keys);
+    let bytes = count.saturating_mul(each).saturating_add(request.key_bytes());
     if bytes <= MAX_RESPONSE_BYTES {
         return Ok(());
     }
@@ -177,14 +175,16 @@ mod tests {
         for zones in [3, 9, 64] {
             let zones: Vec<String> = (0..zones).map(|at| format!("{at:032}")).collect();
             for count in [1, 100, 3_000, limits::MAX_REQUEST_ENTRIES] {
-                let entries = vec![v1::Entry { key: "k".repeat(64), ..Default::default() }; count];
+                let (key, kind, business_date) =
+                    ("k".repeat(64), v1::entry::Kind::Note.into(), "2026-01-05".into());
+                let entries = vec![v1::Entry { key, kind, business_date, ..Default::default() }; count];
                 let request = v1::AppendRequest {
                     journal: "j".repeat(64),
                     entries,
                     durability_class: 0,
                     ..Default::default()
                 };
-                let fits = ensure_receipts_fit(&request, zones.iter().map(String::as_str));
+                let fits = ensure_receipts_fit(&(&request).into(), zones.iter().map(String::as_str));
                 let receipts = vec![largest_receipt(&request, &zones); count];
                 let bytes = v1::AppendResponse { receipts, ..Default::default() }.encoded_len();
                 assert!(

@@ -15,6 +15,7 @@ use tercet_proto::canonical::{Hash, sha256};
 use tercet_proto::limits::{MAX_REQUEST_BYTES, MAX_REQUEST_ENTRIES};
 use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tokio::sync::oneshot;
 
@@ -85,7 +86,7 @@ impl StreamOrder {
 
     /// Takes the stream's next request, or the refusal that it has met on its way here.
     #[must_use]
-    pub fn submit(&self, service: &Service, request: Result<v1::AppendRequest, Refusal>) -> Ticket {
+    pub fn submit(&self, service: &Service, request: Result<Submission, Refusal>) -> Ticket {
         let admitted = request.and_then(|request| Admitted::new(service, &self.caller, request));
         Ticket(admitted.and_then(|admitted| self.enqueue(service, admitted)).unwrap_or_else(|refusal| {
             let refusal = self.for_client(refusal);
@@ -223,7 +224,7 @@ impl Queue {
         let fitting =
             self.waiting.iter().take(self.bundle_max.unwrap_or(usize::MAX)).take_while(|(one, _)| {
                 bytes += one.len_bytes();
-                entries += one.request.entries.len();
+                entries += one.request.entry_count();
                 self.unsettled.0.is_empty() && bytes <= MAX_REQUEST_BYTES && entries <= MAX_REQUEST_ENTRIES
             });
         fitting.count().max(1).min(self.waiting.len())
@@ -236,16 +237,16 @@ struct Unsettled(VecDeque<Hash>);
 
 impl Unsettled {
     /// Whether a request may be carried out now.
-    fn admits(&self, request: &v1::AppendRequest) -> bool {
+    fn admits(&self, request: &Submission) -> bool {
         self.0.is_empty() || self.is_first(request)
     }
 
-    fn is_first(&self, request: &v1::AppendRequest) -> bool {
+    fn is_first(&self, request: &Submission) -> bool {
         self.0.front().is_some_and(|first| *first == hash_of_keys(request))
     }
 
     /// Notes the answer to a request, and returns it as the client gets it.
-    fn on_answer(&mut self, request: &v1::AppendRequest, answer: StreamAnswer) -> StreamAnswer {
+    fn on_answer(&mut self, request: &Submission, answer: StreamAnswer) -> StreamAnswer {
         // Nothing is known of the outcome with a reason of a later version.
         let reason =
             answer.as_ref().err().map(|refused| Reason::parse(&refused.reason).unwrap_or(Reason::Internal));
@@ -271,8 +272,8 @@ impl Unsettled {
 }
 
 /// Valid keys have no control characters, so a line break separates them.
-fn hash_of_keys(request: &v1::AppendRequest) -> Hash {
-    let keys: Vec<&str> = request.entries.iter().map(|entry| entry.key.as_str()).collect();
+fn hash_of_keys(request: &Submission) -> Hash {
+    let keys: Vec<&str> = request.keys().collect();
     sha256(keys.join("\n").as_bytes())
 }
 
@@ -280,9 +281,10 @@ fn hash_of_keys(request: &v1::AppendRequest) -> Hash {
 mod tests {
     use super::*;
 
-    fn request(key: &str) -> v1::AppendRequest {
-        let entries = vec![v1::Entry { key: key.into(), ..Default::default() }];
-        v1::AppendRequest { entries, ..Default::default() }
+    fn request(key: &str) -> Submission {
+        let (kind, business_date) = (v1::entry::Kind::Note.into(), "2026-01-05".into());
+        let entries = vec![v1::Entry { key: key.into(), kind, business_date, ..Default::default() }];
+        v1::AppendRequest { entries, ..Default::default() }.into()
     }
 
     #[test]

@@ -14,6 +14,7 @@ use tercet_datadir::proof::{Proof, ProofSink};
 use tercet_program::clock::now_us;
 use tercet_proto::canonical::JournalSettings;
 use tercet_proto::reason::Reason;
+use tercet_proto::submission::Submission;
 use tercet_proto::topology::{GeoRegime, Topology};
 use tercet_replica::topology_truth::Truth;
 use tercet_storage::disk::SimDisk;
@@ -171,7 +172,7 @@ impl Forward for Forwards {
         &self,
         to: u64,
         _: &Caller,
-        _: &v1::AppendRequest,
+        _: &Submission,
         _: Effect,
     ) -> Forwarded<v1::AppendResponse, Refusal> {
         self.0.send_replace(to);
@@ -360,7 +361,7 @@ impl Bed {
             durability_class: class.into(),
             ..Default::default()
         };
-        append::append(&self.replica, &self.forwards, Caller::default(), request).await
+        append::append(&self.replica, &self.forwards, Caller::default(), request.into()).await
     }
 }
 
@@ -528,7 +529,7 @@ async fn a_cut_off_is_shown_only_when_it_is_placed() {
     };
     let request = v1::AppendRequest { journal: "g".into(), entries: vec![entry], ..Default::default() };
     tokio::select! {
-        told = append::append(&bed.replica, &bed.forwards, Caller::default(), request) => panic!("{told:?}"),
+        told = append::append(&bed.replica, &bed.forwards, Caller::default(), request.into()) => panic!("{told:?}"),
         () = async { while bed.group.gate().held(Class::Geo) == 0 { tokio::task::yield_now().await } } => {}
     }
     let newest = bed.group.state().ledger().journal("g").map(|journal| journal.business_date().to_string());
@@ -610,7 +611,7 @@ async fn brief_receipts_leave_out_only_what_the_last_new_one_covers() {
         brief_receipts: true,
         ..Default::default()
     };
-    let answer = append::append(&bed.replica, &bed.forwards, Caller::default(), request).await;
+    let answer = append::append(&bed.replica, &bed.forwards, Caller::default(), request.into()).await;
     let receipts = answer.expect("receipts").receipts;
     let told = |one: &v1::Receipt| (one.seq, one.attestation.is_some(), one.replayed, one.refused.is_some());
     let expected = [

@@ -17,11 +17,9 @@ use crate::turns::Place;
 
 /// The group of a request of class `geo`. None: it has class `city`, as far as this node knows its journal.
 #[must_use]
-pub fn geo_group(replica: &Replica, request: &v1::AppendRequest) -> Option<Arc<Group>> {
-    let is_geo = |group: &Arc<Group>| {
-        Class::of_request(request.durability_class(), group.class_of_journal(&request.journal)) == Class::Geo
-    };
-    replica.group_or_zero(&request.journal).filter(is_geo)
+pub fn geo_group(replica: &Replica, journal: &str, asked: v1::DurabilityClass) -> Option<Arc<Group>> {
+    let is_geo = |group: &Arc<Group>| Class::of_request(asked, group.class_of_journal(journal)) == Class::Geo;
+    replica.group_or_zero(journal).filter(is_geo)
 }
 
 /// Carries out an append in its `turn`. `geo` is its group if it may wait for another site. Then the leader ends the turn when the append is

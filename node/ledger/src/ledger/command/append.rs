@@ -4,23 +4,19 @@
 
 use std::sync::OnceLock;
 
-use prost::Message;
 use tercet_proto::canonical::{
-    AUTHOR_BYTES_MAX, CanonicalError, CurrencySpec, Reader, check_journal_name, encode_entry,
-    encode_stored_entry,
+    AUTHOR_BYTES_MAX, AccountNames, CanonicalError, CurrencySpec, Reader, check_journal_name,
 };
-use tercet_proto::limits::{
-    MAX_REQUEST_BYTES, MAX_REQUEST_ENTRIES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
-};
+use tercet_proto::limits::{MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry};
 
 use super::clauses::{Clause, HeldReturn};
 use super::{FRAME_BYTES, HAS_CLAUSES, KIND_APPEND, NET_LIMITS, PreparedCommand, clauses, frame, put_name};
-use crate::ledger::names::has_odd_names;
 
 /// The end of an append without witnesses.
 const NO_WITNESSES: [u8; 2] = [0; 2];
@@ -39,7 +35,7 @@ impl PreparedCommand {
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
     pub fn append_by(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
-        Self::append_covering(request, author, &[])
+        Self::append_covering(&request.into(), author, &[])
     }
 
     /// Like [`PreparedCommand::append_by`]. The request is refused if one of these sessions is FINAL in its currency. That needs level 4.
@@ -47,12 +43,12 @@ impl PreparedCommand {
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
     pub fn append_covering(
-        request: &AppendRequest,
+        request: &Submission,
         author: &str,
         covers: &[(u32, &str)],
     ) -> Result<Self, Refusal> {
         check_not_reserved(&request.journal)?;
-        Self::encode(request, (author, covers), encode_entry)
+        Self::encode(request, author, covers, AccountNames::New)
     }
 
     /// Like [`PreparedCommand::append_by`], but accounts may have hidden characters. The caller checks that the journal has those accounts
@@ -60,9 +56,9 @@ impl PreparedCommand {
     ///
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
-    pub fn append_to_known_accounts(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
+    pub fn append_to_known_accounts(request: &Submission, author: &str) -> Result<Self, Refusal> {
         check_not_reserved(&request.journal)?;
-        Self::encode(request, (author, &[]), encode_stored_entry)
+        Self::encode(request, author, &[], AccountNames::Stored)
     }
 
     /// An append of `entry_count` entries that are encoded already, one after the other, without an author. They are not validated.
@@ -83,12 +79,7 @@ impl PreparedCommand {
             put_name(out, journal);
             out.extend_from_slice(&[class, on_refusal]);
             put_name(out, "");
-            // The frame is refused if either needs more than 32 bits.
-            for number in [entry_count, client_parts.len()] {
-                out.extend_from_slice(&u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes());
-            }
-            out.extend_from_slice(client_parts);
-            out.extend_from_slice(&NO_WITNESSES);
+            put_entries(out, entry_count, client_parts);
         })?;
         Ok(Self {
             bytes,
@@ -104,27 +95,32 @@ impl PreparedCommand {
     ///
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
-    pub fn system_append(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
-        Self::encode(request, (author, &[]), encode_entry)
+    pub fn system_append(request: &Submission, author: &str) -> Result<Self, Refusal> {
+        Self::encode(request, author, &[], AccountNames::New)
     }
 
     fn encode(
-        request: &AppendRequest,
-        (author, covers): (&str, &[(u32, &str)]),
-        encode_entry: impl Fn(&Entry, &mut Vec<u8>) -> Result<(), Refusal>,
+        request: &Submission,
+        author: &str,
+        covers: &[(u32, &str)],
+        names: AccountNames,
     ) -> Result<Self, Refusal> {
         debug_assert!(author.len() <= AUTHOR_BYTES_MAX, "{author}");
         check_journal_name(&request.journal, "journal")?;
         let class = check_class(request.durability_class)?;
-        let on_refusal = check_on_refusal(request.on_refusal)?;
-        let encoded_bytes = check_size(request)?;
-        let on_refusal = if request.net_limits { check_netted(request)? } else { on_refusal };
-        let clauses = clauses::encode(request, covers)?;
-        check_alone(request)?;
-        check_level_two(request)?;
-        let count = u32::try_from(request.entries.len()).unwrap_or(u32::MAX);
-        let mut bytes = Vec::with_capacity(encoded_bytes + 128);
-        let mut fault = None;
+        let mut on_refusal = check_on_refusal(request.on_refusal)?;
+        let mut clauses = Vec::new();
+        if request.unusual().is_some() || !covers.is_empty() {
+            let request = &*request.message();
+            on_refusal = if request.net_limits { check_netted(request)? } else { on_refusal };
+            clauses = clauses::encode(request, covers)?;
+            check_alone(request)?;
+            check_level_two(request)?;
+        }
+        let client_parts = request.client_parts(names)?;
+        let mut bytes = Vec::with_capacity(
+            client_parts.len() + clauses.len() + request.journal.len() + author.len() + 32,
+        );
         frame(&mut bytes, KIND_APPEND, |out| {
             put_name(out, &request.journal);
             out.push(class);
@@ -134,26 +130,21 @@ impl PreparedCommand {
                 out.extend_from_slice(&u32::try_from(clauses.len()).unwrap_or(u32::MAX).to_le_bytes());
                 out.extend_from_slice(&clauses);
             }
-            out.extend_from_slice(&count.to_le_bytes());
-            let begin = out.len();
-            out.extend_from_slice(&[0; 4]);
-            fault = request.entries.iter().enumerate().find_map(|(at, entry)| {
-                encode_entry(entry, out).err().map(|refusal| refusal.within(&format!("entries[{at}]")))
-            });
-            // A request has a few MiB at most.
-            let length = u32::try_from(out.len() - begin - 4).unwrap_or(u32::MAX);
-            out[begin..begin + 4].copy_from_slice(&length.to_le_bytes());
-            out.extend_from_slice(&NO_WITNESSES);
+            put_entries(out, request.entry_count(), client_parts);
         })?;
-        match fault {
-            Some(refusal) => Err(refusal),
-            None => {
-                let asked = request.durability_class();
-                let (journal, entry_count) = (Some(request.journal.clone()), request.entries.len());
-                let has_odd_names = request.entries.iter().any(has_odd_names);
-                Ok(Self { bytes, journal, entry_count, asked, has_odd_names, class: OnceLock::new() })
-            }
-        }
+        Ok(Self {
+            bytes,
+            journal: Some(request.journal.clone()),
+            entry_count: request.entry_count(),
+            asked: request.class(),
+            has_odd_names: request.has_odd_names(),
+            class: OnceLock::new(),
+        })
+    }
+
+    /// The same command with other bytes.
+    fn with_bytes(&self, bytes: Vec<u8>) -> Self {
+        Self { bytes, journal: self.journal.clone(), class: self.class.clone(), ..*self }
     }
 
     /// The same amendment for unique references, including the rules of level 5.
@@ -209,7 +200,7 @@ impl PreparedCommand {
             out.extend_from_slice(&clauses);
             out.extend_from_slice(rest);
         })?;
-        Ok(Self { bytes, ..self.clone() })
+        Ok(self.with_bytes(bytes))
     }
 
     /// The same append with the contents of the entries that its entries are about. `witnesses`: the number of the entry in the request, and
@@ -238,8 +229,18 @@ impl PreparedCommand {
                 out.extend_from_slice(content);
             }
         })?;
-        Ok(Self { bytes: with, ..self.clone() })
+        Ok(self.with_bytes(with))
     }
+}
+
+/// Writes the end of an append without witnesses.
+fn put_entries(out: &mut Vec<u8>, entry_count: usize, client_parts: &[u8]) {
+    // The frame is refused if either needs more than 32 bits.
+    for number in [entry_count, client_parts.len()] {
+        out.extend_from_slice(&u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes());
+    }
+    out.extend_from_slice(client_parts);
+    out.extend_from_slice(&NO_WITNESSES);
 }
 
 fn check_not_reserved(journal: &str) -> Result<(), Refusal> {
@@ -284,23 +285,6 @@ fn check_netted(request: &AppendRequest) -> Result<u8, Refusal> {
     };
     let message = "a request with net limits has only PAYMENT entries";
     Err(Refusal::new(Reason::KindInvalid, format!("entries[{at}].kind"), message))
-}
-
-fn check_size(request: &AppendRequest) -> Result<usize, Refusal> {
-    let count = request.entries.len();
-    if count == 0 {
-        return Err(Refusal::new(Reason::RequestEmpty, "entries", "the request has no entries"));
-    }
-    if count > MAX_REQUEST_ENTRIES {
-        let message = format!("{count} entries are more than {MAX_REQUEST_ENTRIES}");
-        return Err(Refusal::new(Reason::RequestTooLarge, "entries", message));
-    }
-    let encoded_bytes = request.encoded_len();
-    if encoded_bytes > MAX_REQUEST_BYTES {
-        let message = format!("{encoded_bytes} bytes encoded are more than {MAX_REQUEST_BYTES}");
-        return Err(Refusal::new(Reason::RequestTooLarge, "entries", message));
-    }
-    Ok(encoded_bytes)
 }
 
 /// Entries that end a session change what those after them mean, so they come alone.

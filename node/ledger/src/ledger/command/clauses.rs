@@ -7,8 +7,10 @@ use tercet_proto::canonical::{CanonicalError, Reader};
 use tercet_proto::limits::{MAX_ACCOUNT_BYTES, MAX_CONDITIONS, MAX_KEY_BYTES};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::condition::Kind;
+use tercet_proto::v1::entry::Kind as EntryKind;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::settlement::Stage;
 use tercet_proto::v1::{AppendRequest, Condition, Entry};
@@ -19,6 +21,9 @@ use crate::ledger::storage::store::put_short;
 use crate::payment::{self, Name};
 
 type Currency = [u8; 3];
+
+/// The number of `instruction_id` in `tercet.v1.References`.
+const INSTRUCTION_ID_TAG: u8 = 2;
 
 /// What the leader has read in the log about a return of a POST. Applying sees the POST, but neither its hold nor the hold's other POSTs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,11 +38,12 @@ pub struct HeldReturn {
 
 impl HeldReturn {
     /// The returns of a request that may have an id of their own: each with its number, that id, and the key in its link.
-    pub fn candidates(request: &AppendRequest) -> impl Iterator<Item = (u32, &str, &str)> {
-        (0..).zip(&request.entries).filter_map(|(number, entry)| {
-            let link = entry.link.as_ref().filter(|link| link.relation() == Relation::Returns)?;
-            let id = Some(&*entry.references.as_ref()?.instruction_id).filter(|id| payment::is_given(id))?;
-            Some((number, id, &*link.key))
+    pub fn candidates(request: &Submission) -> impl Iterator<Item = (u32, &str, &str)> {
+        let entries = request.has(EntryKind::Reversal).then(|| request.entries()).into_iter().flatten();
+        (0..).zip(entries).filter_map(|(number, entry)| {
+            let link = entry.extras().link.filter(|link| link.relation == Relation::Returns)?;
+            let id = entry.references().find(|reference| reference.tag == INSTRUCTION_ID_TAG)?.text;
+            payment::is_given(id).then_some((number, id, link.key))
         })
     }
 

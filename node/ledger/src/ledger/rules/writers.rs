@@ -2,7 +2,7 @@
 //!
 //! Invariants: whatever a writer puts into a wallet, another wallet or bank has paid; its ACCOUNT entries are judged when they are applied, so none overtakes an operator's freeze.
 
-use tercet_proto::canonical::{AccountRuleView, BodyView, EntryView};
+use tercet_proto::canonical::{AccountRuleView, BodyView, EntryView, PostingView};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -20,20 +20,20 @@ impl Journal {
     /// Whether the roles of its accounts keep an entry for clearing operators. Writers post to banks and wallets, pay fees and get them back,
     /// move a pool together with its bank, and use the accounts whose reservation was ended.
     #[must_use]
-    pub fn reserves_by_default(&self, entry: &v1::Entry) -> bool {
+    pub fn reserves_by_default(&self, entry: &EntryView<'_>) -> bool {
         let open_until = self.options.open_accounts_until();
-        let is_reserved = |posting: &v1::Posting| {
-            let name = &posting.account;
+        let is_reserved = |posting: PostingView<'_>| {
+            let name = posting.account;
             let is_fee = || {
-                (posting.side() == Side::Credit || entry.kind() == Kind::Reversal)
+                (posting.side == Side::Credit || entry.kind() == Kind::Reversal)
                     && self.accounts.fees().contains(name)
             };
             self.account(name).is_some_and(|it| is_reserved_by_role(it.role(), it.declared_seq, open_until))
                 && !is_fee()
-                && !self.moves_pool_with_bank(entry, posting)
+                && !self.moves_pool_with_bank(entry, &posting)
                 && !self.account(&reservation(name)).is_some_and(Account::is_closed)
         };
-        self.is_production() && entry.postings.iter().any(is_reserved)
+        self.is_production() && entry.postings().any(is_reserved)
     }
 
     /// Whose pool an account is. A TRANSIT account from before the conversion was not declared as one.
@@ -44,14 +44,14 @@ impl Journal {
     }
 
     /// Whether a posting is to a pool whose bank gets what the pool gives, and gets it from other banks.
-    fn moves_pool_with_bank(&self, entry: &v1::Entry, posting: &v1::Posting) -> bool {
-        let Some(owner) = self.account(&posting.account).and_then(|it| self.pool_owner(it)) else {
+    fn moves_pool_with_bank(&self, entry: &EntryView<'_>, posting: &PostingView<'_>) -> bool {
+        let Some(owner) = self.account(posting.account).and_then(|it| self.pool_owner(it)) else {
             return false;
         };
         let net = |counts: &dyn Fn(&Account) -> bool| -> i128 {
-            let postings = entry.postings.iter().filter(|it| it.currency == posting.currency);
-            let counted = postings.filter(|it| self.account(&it.account).is_some_and(counts));
-            counted.map(|it| i128::from(it.amount) * if it.side() == Side::Debit { -1 } else { 1 }).sum()
+            let postings = entry.postings().filter(|it| it.currency == posting.currency);
+            let counted = postings.filter(|it| self.account(it.account).is_some_and(counts));
+            counted.map(|it| i128::from(it.amount) * if it.side == Side::Debit { -1 } else { 1 }).sum()
         };
         let is_position = |account: &Account| account.role() == Role::Position;
         net(&is_position) == 0 && net(&|account| self.is_bank_or_pool_of(account, owner)) == 0

@@ -12,6 +12,7 @@ use super::clearing_rules::{link, paid};
 use super::production::{
     BEYOND_FLOOR, BOOKED, House, RULES, account, amend, floor, note, pay, play, production,
 };
+use super::support::is_reserved_by_default;
 use crate::conversion::{Choice, Question, amendment};
 use crate::ledger::{Adoptee, Adoption, AdoptionBatch, Command};
 use crate::placement::Class;
@@ -135,7 +136,7 @@ fn writers_keep_the_accounts_that_they_could_use() {
             }
             house.expect([(convert(&[]), BOOKED), (declare("new", Role::Transit, ""), BOOKED)]);
             let journal = house.replica.ledger.journal("j").unwrap();
-            let is_reserved = |name| journal.reserves_by_default(&pay(name, "B", 1, "CZK"));
+            let is_reserved = |name| is_reserved_by_default(journal, pay(name, "B", 1, "CZK"));
             assert_eq!([is_reserved("old"), is_reserved("new")], [was_production, true]);
         });
     }

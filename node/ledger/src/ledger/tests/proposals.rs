@@ -231,7 +231,7 @@ fn requests_are_refused_with_their_field() {
         assert_eq!(prepared.class(|_| unreachable!()), class, "which does not change");
     }
     let system = request("_drills", vec![payment("k", "AB", 5)]);
-    assert_eq!(PreparedCommand::system_append(&system, "").unwrap().entry_count(), 1);
+    assert_eq!(PreparedCommand::system_append(&system.into(), "").unwrap().entry_count(), 1);
 }
 
 fn large(key: &str) -> tercet_proto::v1::Entry {
@@ -284,7 +284,7 @@ fn the_clusters_own_records_are_not_a_clients() {
     let payments = request("j", vec![payment("k", "AB", 5)]);
     let audit = request("_audit", vec![payment("k", "AB", 5)]);
     assert!(PreparedCommand::append(&payments).unwrap().is_clients());
-    assert!(!PreparedCommand::system_append(&audit, "").unwrap().is_clients());
+    assert!(!PreparedCommand::system_append(&audit.into(), "").unwrap().is_clients());
     for (command, is_clients) in [
         (Command::CreateJournal(settings("j")), true),
         (Command::MapJournal { name: "j".into() }, true),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalSettings};
+use tercet_proto::canonical::{BusinessDate, CurrencySpec, EntryView, JournalSettings, encode_entry};
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry, Posting};
@@ -252,4 +252,10 @@ pub(super) fn agreed(groups: u32) -> Box<tercet_proto::topology::Agreed> {
     let mut topology = tercet_proto::topology::Topology::default_on(7_000).unwrap();
     topology.cluster.groups = groups;
     Box::new(topology.agreed())
+}
+
+pub(super) fn is_reserved_by_default(journal: &crate::ledger::Journal, entry: Entry) -> bool {
+    let mut bytes = Vec::new();
+    encode_entry(&Entry { key: "k".into(), ..entry }, &mut bytes).unwrap();
+    journal.reserves_by_default(&EntryView::parse(&bytes).unwrap().0)
 }

@@ -11,6 +11,7 @@ use tercet_proto::v1::{Entry, Link, Posting};
 use super::clearing_rules::send;
 use super::conversion::{convert, declare};
 use super::production::{BEYOND_FLOOR, BOOKED, House, RULES, floor, pay, play, production, status};
+use super::support::is_reserved_by_default;
 
 const DENIED: Option<Reason> = Some(Reason::PermissionDenied);
 const UNFUNDED: Option<Reason> = Some(Reason::Unbalanced);
@@ -167,7 +168,7 @@ fn a_writer_moves_a_pool_only_together_with_its_bank() {
             (&[("SENDER", -5), ("B", 5), ("older", -5), ("w1", 5)], false),
             (&[("court", -5), ("w1", 5)], false),
         ] {
-            assert_eq!(journal.reserves_by_default(&moving(amounts)), !is_allowed, "{amounts:?}");
+            assert_eq!(is_reserved_by_default(journal, moving(amounts)), !is_allowed, "{amounts:?}");
         }
     });
 }

@@ -208,6 +208,7 @@ mod tests {
 
     use http_body_util::{BodyExt, StreamBody};
     use prost::Message;
+    use tercet_proto::census::decode_counted;
     use tercet_proto::topology::Limits;
     use tercet_proto::v1;
 
@@ -261,7 +262,7 @@ mod tests {
                 let taken = sieved.take(number);
                 assert_eq!(taken.is_some(), is_taken(request), "message {number} in pieces of {piece}");
                 if let Some(taken) = taken {
-                    let called = sieved.clone().called::<v1::AppendRequest>(taken).await;
+                    let called = sieved.clone().called(taken, decode_counted::<v1::AppendRequest>).await;
                     assert!(matches!(called, Called::Turn(found, _) if found == *request));
                 }
             }
@@ -277,7 +278,10 @@ mod tests {
         let (_, sieved) = sieve(&door, &turns, &bytes, 100).await;
         assert_eq!(door.held_bytes(), kept.encoded_len());
         drop(sieved.take(0));
-        let called = sieved.clone().called::<v1::AppendRequest>(sieved.take(1).expect("a large one")).await;
+        let called = sieved
+            .clone()
+            .called(sieved.take(1).expect("a large one"), decode_counted::<v1::AppendRequest>)
+            .await;
         assert!(matches!(called, Called::Refused(refusal) if refusal.reason == Reason::Overloaded));
         for cut in [1, 4, 5, 100, 700] {
             let (passed, _) = sieve(&door, &Turns::new(1_000, Duration::ZERO), &bytes[..cut], 100).await;

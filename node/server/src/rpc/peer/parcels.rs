@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::Stream;
 use prost::Message;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1::peer_forward_response::Result as Said;
 use tercet_proto::{census, v1};
 use tercet_service::quota::{Full, Held, overloaded};
@@ -84,14 +85,14 @@ type Answer = Result<v1::PeerForwardResponse, Status>;
 
 /// What the pieces of a forwarded message make.
 enum Whole {
-    Append(v1::AppendRequest),
+    Append(Submission),
     Bundle(v1::PeerBundle),
 }
 
 impl Whole {
     fn decode(bytes: Bytes) -> Result<Self, Refusal> {
         let bundle: v1::PeerBundle = census::decode(bytes.clone())?;
-        if bundle.term == 0 { census::decode(bytes).map(Self::Append) } else { Ok(Self::Bundle(bundle)) }
+        if bundle.term == 0 { Ok(Self::Append(Submission::decode(bytes)?)) } else { Ok(Self::Bundle(bundle)) }
     }
 }
 
@@ -154,13 +155,16 @@ impl Forwarded {
             Ok(Some(Whole::Bundle(bundle))) => {
                 self.pieces = None;
                 let node = &self.service.node;
-                let geo = bundle.requests.iter().find_map(|request| geo_group(node, request));
+                let geo = bundle
+                    .requests
+                    .iter()
+                    .find_map(|request| geo_group(node, &request.journal, request.durability_class()));
                 let mut appending = Box::pin(append_bundle(node, &*node.peers, &self.caller, bundle));
                 Said::Bundle(in_turn(turn, geo.as_deref(), false, appending.as_mut()).await)
             }
             Ok(Some(Whole::Append(request))) => {
                 self.pieces = None;
-                let geo = geo_group(&self.service.node, &request);
+                let geo = geo_group(&self.service.node, &request.journal, request.class());
                 // Boxed, so that the handling of each piece does not carry its size.
                 let mut appending =
                     Box::pin(append::append_counted(&self.service.node, self.caller.clone(), request));

@@ -133,7 +133,10 @@ async fn forward<W: ForwardBundle>(
     (leader, term): (u64, u64),
     requests: &[Admitted],
 ) -> v1::PeerBundleAnswer {
-    let bundle = v1::PeerBundle { term, requests: requests.iter().map(|one| one.request.clone()).collect() };
+    let bundle = v1::PeerBundle {
+        term,
+        requests: requests.iter().map(|one| one.request.message().into_owned()).collect(),
+    };
     let deposed = async {
         group.led_by_another(leader).await;
         sleep(LAST_ANSWER_TIMEOUT).await;
@@ -169,7 +172,7 @@ pub async fn append_bundle<W: ForwardBundle>(
     let journal = bundle.requests.first().map(|first| first.journal.clone()).unwrap_or_default();
     let of_journal = bundle.requests.into_iter().take_while(|request| request.journal == journal);
     let mut requests: Vec<Admitted> =
-        of_journal.map_while(|request| Admitted::new(service, caller, request).ok()).collect();
+        of_journal.map_while(|request| Admitted::new(service, caller, request.into()).ok()).collect();
     let Ok(group) = group_of_journal(service, way, caller.hops, &journal).await else {
         return v1::PeerBundleAnswer::default();
     };
@@ -261,7 +264,9 @@ struct Targets {
 impl Targets {
     /// If they cannot be read, the first request with a link goes alone, and hears why.
     async fn read(group: &Arc<Group>, requests: &[Admitted]) -> Self {
-        let Some(linked) = requests.iter().find(|one| link_count(one) > 0) else { return Self::default() };
+        let Some(linked) = requests.iter().find(|one| one.request.link_count() > 0) else {
+            return Self::default();
+        };
         let links = requests.iter().flat_map(|one| links_of(&one.request)).collect();
         let contents = witnesses(group, &linked.request.journal, links).await.unwrap_or_default();
         Self { contents: contents.into(), next: 0 }
@@ -271,8 +276,8 @@ impl Targets {
     /// or it is refused.
     fn command_of_next(&mut self, service: &Service, one: &Admitted) -> Option<Arc<PreparedCommand>> {
         let first = self.next;
-        self.next += u32::try_from(one.request.entries.len()).ok()?;
-        let links = link_count(one);
+        self.next += u32::try_from(one.request.entry_count()).ok()?;
+        let links = one.request.link_count();
         if links == 0 {
             return Some(one.prepared.clone());
         }
@@ -281,10 +286,6 @@ impl Targets {
         let is_allowed = !one.is_restricted || ensure_may_void(service, &one.request, &own).is_ok();
         (is_allowed && own.len() == links).then(|| one.prepared.with_witnesses(&own).ok().map(Arc::new))?
     }
-}
-
-fn link_count(one: &Admitted) -> usize {
-    one.request.entries.iter().filter(|entry| entry.link.is_some()).count()
 }
 
 /// What this node's own journal shows of a bundle without an answer.
@@ -313,7 +314,7 @@ fn judge(present: &[bool], is_over: bool) -> Finding {
 /// None: they cannot.
 async fn search(group: &Arc<Group>, (epoch, term): (u64, u64), requests: &[Admitted]) -> Option<usize> {
     let journal: Arc<str> = requests.first()?.request.journal.as_str().into();
-    let keys_of = |one: &Admitted| one.request.entries.iter().map(|entry| entry.key.clone()).collect();
+    let keys_of = |one: &Admitted| one.request.keys().map(str::to_owned).collect();
     let keys: Arc<[Vec<String>]> = requests.iter().map(keys_of).collect();
     loop {
         let (applied, epoch_now) = {

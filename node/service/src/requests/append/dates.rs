@@ -6,7 +6,7 @@ use tercet_ledger::doubts::has_begun;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
-use tercet_proto::v1;
+use tercet_proto::submission::Submission;
 
 use crate::blocking::wait_for;
 use crate::ledger::Journal;
@@ -14,30 +14,28 @@ use crate::raft::group::Group;
 use crate::replica::Replica;
 
 /// Whether an entry of a valid request is too early for its journal, as far as this node knows.
-pub(super) fn has_early_entry(replica: &Replica, request: &v1::AppendRequest) -> bool {
-    let latest =
-        request.entries.iter().filter(|it| !it.postings.is_empty()).max_by_key(|it| &it.business_date);
+pub(super) fn has_early_entry(replica: &Replica, request: &Submission) -> bool {
     let goes_by_clock = |journal: &Journal| journal.has_all_rules() && !journal.settings().rules.has_sessions;
-    latest.is_some_and(|entry| is_early(replica, entry))
+    request.last_posting_date().is_some_and(|date| is_early(replica, date))
         && replica
             .group_or_zero(&request.journal)
             .is_none_or(|group| group.state().ledger().journal(&request.journal).is_none_or(goes_by_clock))
 }
 
-fn is_early(replica: &Replica, entry: &v1::Entry) -> bool {
-    let now_s = (replica.params.clock)() / 1_000_000;
-    !entry.postings.is_empty()
-        && BusinessDate::parse(&entry.business_date).is_some_and(|date| !has_begun(date, now_s))
+fn is_early(replica: &Replica, date: BusinessDate) -> bool {
+    !has_begun(date, (replica.params.clock)() / 1_000_000)
 }
 
 /// The leader's check.
-pub(super) fn check(replica: &Replica, group: &Group, request: &v1::AppendRequest) -> Result<(), Refusal> {
+pub(super) fn check(replica: &Replica, group: &Group, request: &Submission) -> Result<(), Refusal> {
     if !has_early_entry(replica, request) || group.state().ledger().journal(&request.journal).is_none() {
         return Ok(());
     }
-    for (at, entry) in request.entries.iter().enumerate().filter(|(_, entry)| is_early(replica, entry)) {
-        if wait_for(|| group.state().ledger().locate_key(&request.journal, &entry.key))?.is_none() {
-            let why = format!("{} has not begun anywhere, and the money would move now", entry.business_date);
+    let with_postings = request.entries().enumerate().filter(|(_, entry)| entry.postings().len() > 0);
+    for (at, entry) in with_postings.filter(|(_, entry)| is_early(replica, entry.business_date())) {
+        if wait_for(|| group.state().ledger().locate_key(&request.journal, entry.key()))?.is_none() {
+            let why =
+                format!("{} has not begun anywhere, and the money would move now", entry.business_date());
             return Err(Refusal::new(
                 Reason::BusinessDateNotOpen,
                 format!("entries[{at}].business_date"),

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use tercet_ledger::doubts::{Ending, Finding, Waiver, unsettled};
 use tercet_ledger::records::is_waiver_key;
 use tercet_proto::canonical::BusinessDate;
+use tercet_proto::canonical::EntryView;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::settlement::Stage;
@@ -22,17 +24,20 @@ use crate::requests::route::REQUEST_TIMEOUT;
 use crate::requests::service::Service;
 
 /// Only a NOTE that gives a reason may have a waiver's key. Its payload is the reason as text, or a JSON object with a `reason`.
-pub(super) fn ensure_waivers_have_reasons(request: &v1::AppendRequest) -> Result<(), Refusal> {
+pub(super) fn ensure_waivers_have_reasons(request: &Submission) -> Result<(), Refusal> {
     let has_reason = |payload: &[u8]| match serde_json::from_slice(payload) {
         Ok(serde_json::Value::Object(fields)) => {
             fields.get("reason").and_then(|it| it.as_str()).is_some_and(|it| !it.trim().is_empty())
         }
         _ => str::from_utf8(payload).is_ok_and(|text| !text.trim().is_empty()),
     };
-    let is_faulty = |entry: &v1::Entry| {
-        is_waiver_key(&entry.key) && !(entry.kind() == Kind::Note && has_reason(&entry.payload))
+    if !request.keys().any(is_waiver_key) {
+        return Ok(());
+    }
+    let is_faulty = |entry: EntryView<'_>| {
+        is_waiver_key(entry.key()) && !(entry.kind() == Kind::Note && has_reason(entry.payload()))
     };
-    let Some(at) = request.entries.iter().position(is_faulty) else { return Ok(()) };
+    let Some(at) = request.entries().position(is_faulty) else { return Ok(()) };
     let why = r#"this is the key of a waiver, which is a NOTE with the payload {"reason":"..."}"#;
     Err(Refusal::new(Reason::KindInvalid, format!("entries[{at}]"), why))
 }

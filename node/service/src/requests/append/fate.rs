@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tercet_proto::v1::fate::State;
 
@@ -62,17 +63,13 @@ fn metadata(fate: &v1::Fate) -> impl Iterator<Item = (String, String)> + use<> {
     values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
 }
 
-fn link_of(entry: &v1::Entry) -> Option<String> {
-    entry.link.as_ref().map(|link| link.key.clone())
-}
-
 /// Completes the refusal of a whole request.
 pub(super) async fn add_to_refusal(
     group: &Arc<Group>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     mut refusal: Refusal,
 ) -> Refusal {
-    let link = refusal.entry().and_then(|at| link_of(request.entries.get(at)?));
+    let link = refusal.entry().and_then(|at| request.links().nth(at)?).map(str::to_owned);
     if let Some(fate) = fates(group, &request.journal, vec![link]).await.get(&0)
         && let Some(message) = describe(fate)
     {
@@ -83,16 +80,12 @@ pub(super) async fn add_to_refusal(
 }
 
 /// Completes the receipts of a request that records refusals. Their messages stay those of the stored entries.
-pub(super) async fn add_to_receipts(
-    group: &Arc<Group>,
-    request: &v1::AppendRequest,
-    receipts: &mut [v1::Receipt],
-) {
-    let late_link = |(entry, receipt): (&v1::Entry, &v1::Receipt)| {
+pub(super) async fn add_to_receipts(group: &Arc<Group>, request: &Submission, receipts: &mut [v1::Receipt]) {
+    let late_link = |(link, receipt): (Option<&str>, &v1::Receipt)| {
         Reason::parse(&receipt.refused.as_ref()?.reason).filter(|reason| is_too_late(*reason))?;
-        link_of(entry)
+        link.map(str::to_owned)
     };
-    let links = request.entries.iter().zip(&*receipts).map(late_link).collect();
+    let links = request.links().zip(&*receipts).map(late_link).collect();
     for (at, fate) in fates(group, &request.journal, links).await {
         if let Some(refused) = receipts[at].refused.as_mut().filter(|_| describe(&fate).is_some()) {
             refused.metadata.extend(metadata(&fate));

@@ -7,6 +7,7 @@ mod legacy;
 use std::sync::Arc;
 
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
@@ -44,7 +45,7 @@ struct Return {
 pub(super) async fn complete(
     replica: &Replica,
     group: &Arc<Group>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     command: Arc<PreparedCommand>,
 ) -> Result<Arc<PreparedCommand>, Refusal> {
     let candidates = HeldReturn::candidates(request).map(|(at, id, key)| Candidate {

@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use tercet_proto::canonical::{BusinessDate, Hash};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 
@@ -21,7 +22,7 @@ use crate::requests::route::REQUEST_TIMEOUT;
 /// Makes the receipts of a request whose reply was held until it was placed as `class` demands.
 pub(super) async fn receipts(
     group: &Arc<Group>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     (outcomes, class): (&[EntryOutcome], Class),
     attestation: &v1::Attestation,
 ) -> Result<Vec<v1::Receipt>, Refusal> {
@@ -42,10 +43,12 @@ pub(super) async fn receipts(
         hashes.split().freeze()
     };
     let mut receipts = Vec::with_capacity(outcomes.len());
-    for (at, (entry, outcome)) in request.entries.iter().zip(outcomes).enumerate() {
+    for (at, (entry, outcome)) in request.heads().zip(outcomes).enumerate() {
         let receipt = match outcome {
             EntryOutcome::New { seq, result, booking, .. }
-                if at < whole_from && result.is_booked() && is_own_date(entry, booking.date) =>
+                if at < whole_from
+                    && result.is_booked()
+                    && is_own_date(entry.business_date, booking.date) =>
             {
                 receipts.push(v1::Receipt { seq: *seq, ..Default::default() });
                 continue;
@@ -71,9 +74,8 @@ pub(super) async fn receipts(
                 ..Default::default()
             },
             EntryOutcome::Conflict { seq } => {
-                let message = format!("{} belongs to a different entry, seq {seq}", quote(&entry.key));
-                let conflict =
-                    Refusal::new(Reason::KeyConflict, "key", message).with("key", entry.key.as_str());
+                let message = format!("{} belongs to a different entry, seq {seq}", quote(entry.key));
+                let conflict = Refusal::new(Reason::KeyConflict, "key", message).with("key", entry.key);
                 let refused = Some(conflict.with("seq", seq.to_string()).into_message());
                 v1::Receipt { refused, ..Default::default() }
             }
@@ -81,15 +83,14 @@ pub(super) async fn receipts(
                 // Clients know by `duplicate_of` that the receipt is not final.
                 let doubt = tercet_ledger::ledger::doubt_refusal(*seq, "some of its references")
                     .with("duplicate_of", "");
-                let refused =
-                    Some(doubt.with("key", entry.key.as_str()).with("seq", seq.to_string()).into_message());
+                let refused = Some(doubt.with("key", entry.key).with("seq", seq.to_string()).into_message());
                 v1::Receipt { refused, ..Default::default() }
             }
             EntryOutcome::Replayed { seq } => replayed(&originals, *seq)?,
         };
         receipts.push(v1::Receipt {
             journal: request.journal.clone(),
-            key: entry.key.clone(),
+            key: entry.key.to_owned(),
             attestation: Some(attestation.clone()),
             ..receipt
         });
@@ -98,8 +99,8 @@ pub(super) async fn receipts(
 }
 
 /// Whether an entry is booked on the date that it names. Otherwise its sender must hear the date.
-fn is_own_date(entry: &v1::Entry, booked_on: Option<BusinessDate>) -> bool {
-    booked_on.is_none() || booked_on == BusinessDate::parse(&entry.business_date)
+fn is_own_date(named: BusinessDate, booked_on: Option<BusinessDate>) -> bool {
+    booked_on.is_none_or(|booked_on| booked_on == named)
 }
 
 /// Makes the receipt of an entry that existed before the request.
@@ -125,9 +126,9 @@ mod tests {
 
     #[test]
     fn only_an_entry_that_is_booked_on_another_date_needs_to_hear_it() {
-        let entry = v1::Entry { business_date: "2026-01-05".into(), ..Default::default() };
-        assert!(is_own_date(&entry, None));
-        assert!(is_own_date(&entry, BusinessDate::parse("2026-01-05")));
-        assert!(!is_own_date(&entry, BusinessDate::parse("2026-01-06")));
+        let named = BusinessDate::parse("2026-01-05").expect("a date");
+        assert!(is_own_date(named, None));
+        assert!(is_own_date(named, BusinessDate::parse("2026-01-05")));
+        assert!(!is_own_date(named, BusinessDate::parse("2026-01-06")));
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalRules, JournalSettings};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::submission::Submission;
 use tercet_proto::v1;
 
 use super::propose_here;
@@ -26,7 +27,7 @@ pub async fn append_to_system<W: Forward>(
     replica: &Replica,
     way: &W,
     caller: &Caller,
-    request: &v1::AppendRequest,
+    request: &Submission,
 ) -> Result<v1::AppendResponse, W::Refused> {
     let prepared = Arc::new(PreparedCommand::system_append(request, caller.author()).map_err(refuse)?);
     let zero = replica.group_zero().map_err(refuse)?;
@@ -39,7 +40,7 @@ pub async fn append_to_system<W: Forward>(
 async fn append_to_system_here(
     replica: &Replica,
     zero: &Arc<Group>,
-    request: &v1::AppendRequest,
+    request: &Submission,
     prepared: Arc<PreparedCommand>,
 ) -> Local<v1::AppendResponse> {
     if zero.state().ledger().journal(&request.journal).is_none() {
