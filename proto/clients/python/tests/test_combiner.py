@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import unittest
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any
 from unittest import mock
 
@@ -94,6 +94,45 @@ class Combining(unittest.TestCase):
         errors = [call.exception(30) for call in calls]
         return [str(getattr(error, "reason", type(error).__name__)) if error else call.result()[0].key for call, error in zip(calls, errors)]
 
+    def assert_idle(self) -> None:
+        """The next append would leave at once."""
+        wait(self.stalled, 30)
+        self.assertEqual(self.client._combiner._queues, {})
+
+    def with_a_sleeper(self, longest_waking: float) -> tuple[Future[Any], threading.Event]:
+        """Leaves nothing in flight. The returned call has been answered, and wakes up when the event is set."""
+        self.start()
+        wakes = threading.Event()
+        self.addCleanup(wakes.set)
+
+        def on_waking(combiner: Any, queue: Any, member: Any, real: Any = _combiner.Combiner._on_waking) -> None:
+            if member.request.asked.entries[0].key == "sleeper":
+                wakes.wait()
+            real(combiner, queue, member)
+
+        for patch in (mock.patch.object(_combiner, "LONGEST_WAKING", longest_waking), mock.patch.object(_combiner.Combiner, "_on_waking", on_waking)):
+            patch.start()
+            self.addCleanup(patch.stop)
+        sleeper = self.waiting("sleeper")
+        self.assertEqual(self.together("a"), ["a"])
+        wait(self.stalled, 30)
+        return sleeper, wakes
+
+    def test_appends_gather_until_the_callers_of_a_message_are_awake(self) -> None:
+        sleeper, wakes = self.with_a_sleeper(longest_waking=60)
+        calls = [sleeper, self.waiting("b"), self.waiting("c")]
+        wakes.set()
+        self.assertEqual([call.result(30)[0].key for call in calls], ["sleeper", "b", "c"])
+        self.assertEqual((self.messages, self.alone), ([["sleeper", "a"], ["b", "c"]], []))
+        self.assert_idle()
+
+    def test_a_caller_that_does_not_wake_up_holds_up_no_other(self) -> None:
+        sleeper, wakes = self.with_a_sleeper(_combiner.LONGEST_WAKING)
+        self.assertIsInstance(self.waiting("b").exception(30), tercet.Refused)
+        self.assert_idle()
+        wakes.set()
+        self.assertEqual(sleeper.result(30)[0].key, "sleeper")
+
     def test_no_refusal_counts_beside_a_misplaced_receipt(self) -> None:
         self.start()
         self.assertEqual(self.together("a", "KEY_CONFLICT", "mixed"), ["OutcomeUnknown"] * 3)
@@ -170,18 +209,25 @@ class Combining(unittest.TestCase):
     def test_an_interrupted_caller_harms_no_other(self) -> None:
         self.start()
         first = self.waiting("a")
-        [queue] = self.client._combiner._queues.values()
 
         # Under gevent, a handler may raise in any greenlet.
-        def wait(real: Any = queue.waiting.answered.wait) -> Any:
-            if threading.current_thread().name == "tercet-calls":
-                raise KeyboardInterrupt
-            return real()
+        def interrupted(*arguments: Any, real: Any = _combiner.Member) -> Any:
+            member = real(*arguments)
+            member.answered = mock.Mock(**{"acquire.side_effect": KeyboardInterrupt})
+            return member
 
-        with mock.patch.object(queue.waiting.answered, "wait", wait):
+        with mock.patch.object(_combiner, "Member", interrupted):
             self.assertRaises(KeyboardInterrupt, self.client.append, "j", payment("interrupted"))
         self.joined.acquire()
         self.assertEqual((self.together("b"), first.result()[0].key, self.messages), (["b"], "a", [["a", "b"]]))
+        self.assert_idle()
+
+    def test_without_a_thread_an_append_goes_alone(self) -> None:
+        self.start()
+        for want in (mock.patch("_thread.start_new_thread", side_effect=RuntimeError), mock.patch("sys.is_finalizing", return_value=True)):
+            with want:
+                self.assertRaises(tercet.Refused, self.client.append, "j", payment("a"))
+        self.assertEqual((self.alone, self.joined.acquire(blocking=False)), (["a", "a"], False))
 
     def test_closing_leaves_only_what_was_sent_unknown(self) -> None:
         arrived = threading.Event()

@@ -1,18 +1,20 @@
 """Sends the small appends that wait at one moment as one call of AppendMany.
 
-Invariants: only first attempts are combined, and each has its own outcome. A request waits only behind calls in flight, never for others to
-join it. A message is sent by a thread of its own, so no caller depends on another.
+Invariants: only first attempts are combined, and each has its own outcome. A request waits only behind calls in flight, or while the
+callers of an answered message wake up. A message is sent by a thread of its own, so no caller depends on another.
 """
 
 from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Sequence
 from typing import Any
 
 import grpc
 
 import tercet.v1 as v1
+from tercet import _process as process
 from tercet._attempts import Failure, Kind, classify_answer
 from tercet._caller import Caller, Request, former_epoch
 from tercet._reason import Reason
@@ -24,6 +26,8 @@ SMALL_ENTRIES, SMALL_BYTES = 16, 16 << 10
 MESSAGE_REQUESTS, MESSAGE_BYTES = 512, 256 << 10
 #: Requests wait while so many calls of their queue are in flight, and for so many seconds behind the last one at most.
 IN_FLIGHT, LONGEST_WAIT = 2, 0.002
+#: Seconds for which they wait at most while callers wake up. Those often append again, and a call costs as much CPU as ten appends in it.
+LONGEST_WAKING = 0.01
 #: Seconds for which a node that takes no AppendMany gets none. A node that denies it writes an audit record each time.
 PAUSE, PAUSE_AFTER_DENIAL = 5.0, 60.0
 #: In a message, these may be due to the other requests.
@@ -38,6 +42,9 @@ class Member:
         self.request = request
         self.end = end
         self.is_abandoned = False
+        #: Released when the outcome is there. The callers of one Event would each wait once more, for its lock.
+        self.answered = threading.Lock()
+        self.answered.acquire()
         #: None: it was not carried out, and goes alone.
         self.outcome: v1.AppendResponse | Failure | None = None
 
@@ -47,7 +54,6 @@ class Message:
         self.members: list[Member] = []
         self.size = 0
         self.may_leave = threading.Event()
-        self.answered = threading.Event()
 
 
 class Queue:
@@ -58,6 +64,14 @@ class Queue:
         self.in_flight = 0
         self.waits_until = 0.0
         self.waiting: Message | None = None
+        #: The members of the last answered message whose callers have not gone on yet.
+        self.waking: set[Member] = set()
+
+    def patience(self) -> float:
+        """Seconds for which a new message may wait."""
+        if self.waking:
+            return LONGEST_WAKING
+        return self.waits_until - time.monotonic() if self.in_flight >= IN_FLIGHT else 0
 
     def depart(self) -> None:
         """Counts a call, which takes all that waits."""
@@ -109,9 +123,9 @@ class Combiner:
             finally:
                 self._on_answer(queue)
         try:
-            message.answered.wait()
+            member.answered.acquire()
         finally:
-            member.is_abandoned = True
+            self._on_waking(queue, member)
         if isinstance(member.outcome, Failure):
             raise member.outcome
         return self._alone(key[0], member) if member.outcome is None else member.outcome
@@ -120,8 +134,8 @@ class Combiner:
         """Returns the member's message, or None if it leaves at once."""
         message = queue.waiting
         if message is None:
-            wait = queue.waits_until - time.monotonic()
-            message = self._begin_message(queue, wait) if queue.in_flight >= IN_FLIGHT and wait > 0 else None
+            wait = queue.patience()
+            message = self._begin_message(queue, wait) if wait > 0 else None
             if message is None:
                 queue.depart()
                 return None
@@ -136,20 +150,36 @@ class Combiner:
         """None: the process may start no more threads."""
         message = Message()
         try:
-            threading.Thread(target=self._carry, args=(queue, message, wait), name="tercet-appends", daemon=True).start()
+            # Waiting for the thread here, under the lock, would queue all callers up behind that lock.
+            process.spawn(lambda: self._carry(queue, message, wait))
         except RuntimeError:
             return None
         queue.waiting = message
         return message
 
-    def _on_answer(self, queue: Queue) -> None:
+    def _on_answer(self, queue: Queue, members: Sequence[Member] = ()) -> None:
         with self._lock:
             queue.in_flight -= 1
-            if queue.waiting is not None:
-                if queue.in_flight < IN_FLIGHT:
-                    queue.waiting.may_leave.set()
-            elif queue.in_flight == 0:
-                del self._queues[queue.key]
+            if members:
+                queue.waking = {member for member in members if not member.is_abandoned}
+            if not queue.waking and queue.in_flight < IN_FLIGHT:
+                self._end_wait(queue)
+        for member in members:
+            member.answered.release()
+
+    def _on_waking(self, queue: Queue, member: Member) -> None:
+        with self._lock:
+            member.is_abandoned = True
+            if member in queue.waking:
+                queue.waking.remove(member)
+                if not queue.waking:
+                    self._end_wait(queue)
+
+    def _end_wait(self, queue: Queue) -> None:
+        if queue.waiting is not None:
+            queue.waiting.may_leave.set()
+        elif queue.in_flight == 0:
+            del self._queues[queue.key]
 
     def _alone(self, node: Node, member: Member) -> Any:
         left = member.end - time.monotonic()
@@ -174,8 +204,7 @@ class Combiner:
                 for member, outcome in zip(members, self._send(queue.key[0], members, min(member.end for member in members) - now)):
                     member.outcome = outcome
         finally:
-            message.answered.set()
-            self._on_answer(queue)
+            self._on_answer(queue, message.members)
 
     def _send(self, node: Node, members: list[Member], left: float) -> list[Any]:
         """Returns the members' outcomes."""

@@ -5,6 +5,7 @@ Invariant: a child never uses, cancels or closes what its parent has opened. Bot
 
 from __future__ import annotations
 
+import _thread
 import os
 import re
 import sys
@@ -68,8 +69,14 @@ def is_green() -> bool:
 
 
 def spawn(work: Callable[[], object]) -> None:
-    """Runs it in a greenlet of its own. Unlike the start of a thread, that does not wait."""
-    sys.modules["gevent"].spawn(work)
+    """Runs it in a greenlet or thread of its own, or raises RuntimeError. Unlike `Thread.start`, it does not wait, so no other runs meanwhile."""
+    if sys.is_finalizing():
+        # Before Python 3.12 it would be started, and never run.
+        raise RuntimeError("the interpreter is shutting down")
+    if is_green():
+        sys.modules["gevent"].spawn(work)
+    else:
+        _thread.start_new_thread(work, ())
 
 
 def may_wait() -> bool:
