@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Callable, Container
+from struct import pack
 from typing import Any
 
 import tercet.v1 as v1
@@ -15,32 +16,35 @@ import tercet.v1 as v1
 REFERENCES = ("message_id", "instruction_id", "end_to_end_id", "transaction_id", "clearing_system_reference", "uetr")
 
 
-def _text(value: str, size: int = 1) -> bytes:
-    encoded = value.encode()
-    return len(encoded).to_bytes(size, "little") + encoded
-
-
-def _date(value: str) -> bytes:
-    return int(value.replace("-", "")).to_bytes(4, "little")
+def _date(value: str) -> int:
+    return int(value.replace("-", ""))
 
 
 def content_hash(entry: v1.Entry) -> bytes:
     """That of a hold, or of an entry without a body, as proto/WIRE.md defines it."""
-    parts = [bytes([entry.kind]), _text(entry.key, 2), _date(entry.business_date), bytes([len(entry.postings)])]
-    for posting in entry.postings:
-        parts += struct.pack("<B3sQ", posting.side, posting.currency.encode(), posting.amount), _text(posting.account)
-    given = enumerate(REFERENCES, 1) if entry.HasField("references") else ()
-    references = [bytes([tag]) + _text(value) for tag, name in given if (value := getattr(entry.references, name))]
-    has_link, payload = entry.HasField("link"), entry.payload
-    parts += bytes([len(references)]), *references, bytes([has_link + 2 * bool(entry.expires_on) + 4 * entry.HasField("hold")])
+    # A slice is quicker to iterate than the field, which ends by raising IndexError.
+    key, postings, payload, expires_on = entry.key.encode(), entry.postings[:], entry.payload, entry.expires_on
+    parts = [pack("<BH", entry.kind, len(key)), key, pack("<IB", _date(entry.business_date), len(postings))]
+    for posting in postings:
+        account = posting.account.encode()
+        parts += pack("<B3sQB", posting.side, posting.currency.encode(), posting.amount, len(account)), account
+    references = entry.references.ListFields() if entry.HasField("references") else ()
+    parts.append(pack("B", len(references)))
+    # A reference's tag is the number of its field.
+    for field, value in references:
+        text = value.encode()
+        parts += pack("BB", field.number, len(text)), text
+    has_link, has_hold = entry.HasField("link"), entry.HasField("hold")
+    parts.append(pack("B", has_link + 2 * bool(expires_on) + 4 * has_hold))
     if has_link:
-        parts += bytes([entry.link.relation]), _text(entry.link.key, 2), entry.link.content_hash
-    if entry.expires_on:
-        parts.append(_date(entry.expires_on))
-    if entry.HasField("hold"):
-        parts.append(struct.pack("<HI", 4, entry.hold.timeout_seconds))
-    head = b"".join(parts) + struct.pack("<I", len(payload))
-    content = struct.pack("<BI", 1, 5 + len(head) + len(payload)) + head + (hashlib.sha256(payload).digest() if payload else b"")
+        link, linked = entry.link, entry.link.key.encode()
+        parts += pack("<BH", link.relation, len(linked)), linked, link.content_hash
+    if expires_on:
+        parts.append(pack("<I", _date(expires_on)))
+    if has_hold:
+        parts.append(pack("<HI", 4, entry.hold.timeout_seconds))
+    head = b"".join(parts) + pack("<I", len(payload))
+    content = pack("<BI", 1, 5 + len(head) + len(payload)) + head + (hashlib.sha256(payload).digest() if payload else b"")
     return hashlib.sha256(content).digest()
 
 
@@ -54,17 +58,18 @@ def _is_receipt_for(receipt: v1.Receipt, request: v1.AppendRequest, entry: v1.En
         return True
     try:
         return bool(receipt.content_hash == content_hash(entry))
-    except (ValueError, OverflowError, struct.error):
+    except (ValueError, struct.error):
         # No node takes such an entry.
         return False
 
 
 def _are_receipts_for(request: v1.AppendRequest, answer: v1.AppendResponse) -> bool:
-    if len(answer.receipts) != len(request.entries) or (answer.net_limits and not request.net_limits):
+    entries, receipts = request.entries[:], answer.receipts[:]
+    if len(receipts) != len(entries) or (answer.net_limits and not request.net_limits):
         return False
     # A brief receipt has only a seq. A whole one behind it vouches for it.
     unvouched = 0
-    for entry, receipt in zip(request.entries, answer.receipts):
+    for entry, receipt in zip(entries, receipts):
         if request.brief_receipts and not receipt.key and receipt.seq:
             unvouched = receipt.seq
         elif not _is_receipt_for(receipt, request, entry):

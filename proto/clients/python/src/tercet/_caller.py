@@ -26,7 +26,7 @@ from tercet._errors import ClientClosed, OutcomeUnknown, Unreachable
 from tercet._level import LOWEST_LEVEL, judge
 from tercet._reason import Reason
 from tercet._router import Node, Router
-from tercet._shield import Task
+from tercet._shield import Task, is_sheltered
 
 T = TypeVar("T")
 
@@ -120,8 +120,10 @@ class Caller:
 
     def run(self, journal: str, writes: bool, attempt: Callable[[Node, float], T]) -> T:
         """Makes a call. If the caller is interrupted, no further attempt begins."""
-        self._require_open()
         deadline = time.monotonic() + self.limits.deadline
+        if is_sheltered():
+            return self.repeat(journal, writes, attempt, deadline, lambda: False)
+        self._require_open()
         task: Task[T] = Task(lambda: self.repeat(journal, writes, attempt, deadline, lambda: task.is_abandoned))
         try:
             is_done = self.router.shield.wait(self.router.shield.start(task), deadline + OVERDUE)

@@ -31,6 +31,12 @@ class Receipts(list[v1.Receipt]):
     net_limits = False
 
 
+def _require(method: str, request: object, wanted: type) -> None:
+    """Another message would be decoded as the wanted one, with whatever its fields mean there."""
+    if not isinstance(request, wanted):
+        raise TypeError(f"{method} takes a tercet.v1.{wanted.__name__}, not a {type(request).__name__}")
+
+
 class Client:
     """A handle to a cluster. Threads may share it, and their small appends then travel together.
 
@@ -90,21 +96,11 @@ class Client:
         self.close()
 
     def _call(self, method: str, request: Any, answer: type[Answer], *, writes: bool = False, streams: bool = False) -> Answer:
-        # Another message would be decoded as this one, with whatever its fields mean there.
-        if not isinstance(request, getattr(v1, f"{method}Request")):
-            raise TypeError(f"{method} takes a tercet.v1.{method}Request, not a {type(request).__name__}")
+        _require(method, request, getattr(v1, f"{method}Request"))
         journal = getattr(request, "journal", "") or getattr(request, "name", "")
         message: Any = answer
         encoded = Request(method, journal, request.SerializeToString(), message.FromString, request)
-        response: Answer
-        if method == "Append":
-            try:
-                response = self._combiner.append(request, encoded)
-            except OutcomeUnknown as unknown:
-                unknown.request = v1.AppendRequest.FromString(encoded.encoded)
-                raise
-        else:
-            response = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
+        response: Answer = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
         return response
 
     def append(
@@ -141,7 +137,7 @@ class Client:
         if geo:
             request.durability_class = v1.GEO
         answer = self.append_request(request)
-        receipts = Receipts(answer.receipts)
+        receipts = Receipts(answer.receipts[:])
         receipts.net_limits = answer.net_limits
         return receipts
 
@@ -154,8 +150,7 @@ class Client:
 
         It makes up to three calls. If one fails, it raises OutcomeUnknown, and can be repeated.
         """
-        if not isinstance(request, v1.AppendRequest):
-            raise TypeError(f"settle_outcome takes a tercet.v1.AppendRequest, not a {type(request).__name__}")
+        _require("settle_outcome", request, v1.AppendRequest)
         return settle(self.append_request, request, own_key)
 
     def read(self, journal: str, after: Cursor = START, *, to_seq: int = 0, local: bool = False, geo: bool = False) -> Reader:
@@ -210,8 +205,14 @@ class Client:
 
     def append_request(self, request: v1.AppendRequest) -> v1.AppendResponse:
         """As `append`, for a request that is made already. One with conditions needs `on_refusal=REFUSE_ALL_CONDITIONAL`."""
-        answer = self._call("Append", request, v1.AppendResponse)
-        for warning in answer.warnings:
+        _require("Append", request, v1.AppendRequest)
+        encoded = request.SerializeToString()
+        try:
+            answer: v1.AppendResponse = self._combiner.append(Request("Append", request.journal, encoded, v1.AppendResponse.FromString, request))
+        except OutcomeUnknown as unknown:
+            unknown.request = v1.AppendRequest.FromString(encoded)
+            raise
+        for warning in answer.warnings[:]:
             log.warning("journal %s: %s", request.journal, warning)
         return answer
 

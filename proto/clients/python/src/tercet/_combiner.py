@@ -96,11 +96,12 @@ class Combiner:
         self._lock = threading.Lock()
         self._queues: dict[tuple[Node, str, int], Queue] = {}
 
-    def append(self, asked: v1.AppendRequest, request: Request) -> Any:
-        """Makes the whole call. `request` is `asked`, encoded."""
+    def append(self, request: Request) -> Any:
+        """Makes the whole call."""
+        asked: v1.AppendRequest = request.asked
         is_small = len(request.encoded) <= SMALL_BYTES and len(asked.entries) <= SMALL_ENTRIES
         has_clauses = bool(asked.conditions or asked.repeats_references_of or asked.not_repeated)
-        may_join = is_small and not has_clauses and all(entry.kind in QUICK_KINDS for entry in asked.entries)
+        may_join = is_small and not has_clauses and {entry.kind for entry in asked.entries[:]} <= QUICK_KINDS
         limits = self.caller.limits
 
         def attempt(node: Node, left: float) -> Any:
@@ -216,7 +217,7 @@ class Combiner:
                 return [failure]
         encoded = b"".join(_field(member.request.encoded) for member in members)
         try:
-            answers = self.caller.exchange(node, Request("AppendMany", first.journal, encoded, v1.AppendManyResponse.FromString), left).answers
+            answers = self.caller.exchange(node, Request("AppendMany", first.journal, encoded, v1.AppendManyResponse.FromString), left).answers[:]
             if len(answers) != len(members):
                 raise Failure(Kind.LOST, f"it has given {len(answers)} answers to {len(members)} requests")
             # Refusals name no request, so beside a misplaced receipt they may be misplaced, too.

@@ -29,6 +29,11 @@ IDLE = 5.0
 SLICE = 0.1
 
 
+def is_sheltered() -> bool:
+    """Whether nothing interrupts this thread."""
+    return threading.get_ident() != threading.main_thread().ident and not process.is_green()
+
+
 class Task(Generic[T]):
     """Work that is done once, or not at all."""
 
@@ -94,12 +99,10 @@ class Shield:
 
     def start(self, task: Task[T]) -> Task[T]:
         """Begins the task where nothing interrupts it, unless it has begun. It waits for it only if this thread is such a place."""
-        if not task.work or sys.is_finalizing():
+        if not task.work or sys.is_finalizing() or is_sheltered():
             task.run()
         elif process.is_green():
             process.spawn(task.run)
-        elif threading.get_ident() != threading.main_thread().ident:
-            task.run()
         else:
             self._tasks.put(task)
             self._provide(task)
