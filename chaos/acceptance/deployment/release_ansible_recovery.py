@@ -133,6 +133,7 @@ def repeat(ops, nodes):
     said = play(ops, "recover.yml -e site=east")
     assert not changed(said) and "every acknowledged entry is booked" in said and pids(nodes) == running
     play(ops, "recover.yml -e site=east --limit ops", refusal="name a site")
+    play(ops, "recover.yml -e site=east -e tercet_salvage_dir=/root/mistyped", refusal="/root/mistyped, which is not a directory")
 
 
 def second_disaster(ops, nodes):

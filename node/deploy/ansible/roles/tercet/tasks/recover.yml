@@ -51,14 +51,26 @@
   become: false
   vars:
     salvager: "{{ tercet_salvage_certs if tercet_salvage_certs is exists else tercet_operator_certs }}"
+    gathered: "{{ ansible_play_hosts_all | map('extract', hostvars) | selectattr('tercet_gathered.stdout', 'defined') }}"
+    not_gathered: "{{ gathered | map(attribute='tercet_gathered.stdout') | map('from_json') | map(attribute='problems') | flatten }}"
   block:
+    # Not earlier, because gathering makes the folder.
+    - name: Check that a named folder is there
+      ansible.builtin.assert:
+        that: tercet_salvage_dir is directory or tercet_salvage_dir == tercet_dir ~ '/salvage'
+        fail_msg: >-
+          tercet_salvage_dir names {{ tercet_salvage_dir }}, which is not a directory, so salvage has not begun. Correct the name, or mount its
+          disk. If nothing was gathered, leave the setting out, or fill the folder with -e gather=true. Then run this again.
+          {{ not_gathered | map('regex_replace', '^', 'NOT DONE: ') | join(' ') }}
+        quiet: true
+
     - name: Take the steps that need no decision
       vars:
         options: "{{ groups.tercet_nodes | map('extract', hostvars) | map(attribute='tercet_options', default='') | join(' ') }}"
         offloads: "{{ options | regex_findall('--offload[ =]+(\\S+)') | unique }}"
         keys: "{{ ([tercet_salvage_key] + ([tercet_dir ~ '/safe/safe.key'] if offloads else [])) | select('exists') }}"
         flags:
-          # The folder is there only if something has been gathered.
+          # The default folder is there only if something has been gathered.
           - "{{ ['--dir'] | product([tercet_salvage_dir] | select('exists')) }}"
           - "{{ ['--key-file'] | product(keys) }}"
           - "{{ ['--offload'] | product(offloads) }}"
@@ -75,10 +87,9 @@
     - name: Say what comes next
       vars:
         silent: "{{ groups.tercet_nodes | map('extract', hostvars) | selectattr('tercet_login.unreachable', 'defined') | map(attribute='inventory_hostname') }}"
-        gathered: "{{ ansible_play_hosts_all | map('extract', hostvars) | selectattr('tercet_gathered.stdout', 'defined') }}"
         problems:
           - "{{ tercet_failback.stderr_lines[-2:] if tercet_failback.rc != 0 else [] }}"
-          - "{{ gathered | map(attribute='tercet_gathered.stdout') | map('from_json') | map(attribute='problems') }}"
+          - "{{ not_gathered }}"
       ansible.builtin.debug:
         msg: |
           {{ tercet_recovery.stderr }}
