@@ -147,6 +147,9 @@ impl Comparison {
     fn heading(&self, f: &mut fmt::Formatter<'_>, rivals: &BTreeSet<Rival>) -> fmt::Result {
         let Self { version, machine, clients, payload_bytes, batch, batch_clients, .. } = self;
         writeln!(f, "tercet {version} on {machine}")?;
+        if let Some(class) = self.setup.settings.0.get("class") {
+            writeln!(f, "five nodes, journals with every rule, class {class}; a journal's default is geo")?;
+        }
         if rivals.iter().any(|rival| rival.ids().is_none()) {
             let entries = self.entries.map_or("one entry".to_owned(), |entries| format!("{entries} entries"));
             writeln!(f, "{clients} clients, {payload_bytes} bytes of payload, {entries} a request")?;

@@ -139,7 +139,8 @@ fn recover(entries: u64, seconds: f64, space: u64, less: &mut Vec<String>) -> (P
     let mut sizes = vec![held / 4 / ENTRIES_MIN * ENTRIES_MIN, held / 2 / ENTRIES_MIN * ENTRIES_MIN, held];
     sizes.dedup();
     let sizes: Vec<String> = sizes.iter().filter(|size| **size > 0).map(u64::to_string).collect();
-    let mut command = format!("recover --only start --entries {} --brief --away 2", sizes.join(","));
+    let mut command =
+        format!("recover --only start --class geo --entries {} --brief --away 2", sizes.join(","));
     let mut takes = RECOVER_SECONDS + RECOVER_SECONDS_PER_MILLION * held as f64 / 1e6;
     if takes + LONE_SECONDS <= seconds {
         command += &format!(" --lone {},{LONE_ENTRIES}", LONE_ENTRIES / 4);
