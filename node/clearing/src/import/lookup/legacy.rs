@@ -14,7 +14,7 @@ use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::books::Books;
+use super::books::{Attempts, Books};
 use super::details::{Details, compare, has_terms_of, outcome_by};
 use super::tombstones::{Tombstone, is_tombstone};
 use crate::import::causes::Cause;
@@ -180,26 +180,28 @@ fn is_entry_of(back: &Instruction<'_>, entry: &v1::Entry, may_be_divided: bool) 
         && has_amount
 }
 
-/// The entry that a return has got for one of these entries.
-pub(crate) async fn recorded_return(
-    books: &Books<'_>,
+/// The keys that a return may have got, one for each of these entries.
+pub(crate) fn return_keys(back: &Instruction<'_>, payment_keys: &[String]) -> Vec<String> {
+    payment_keys.iter().map(|key| Key::of_return(key, back).old_stem()).collect()
+}
+
+/// The entry that a return has got under one of its [`return_keys`].
+pub(crate) fn recorded_return<'s>(
     back: &Instruction<'_>,
-    payment_keys: &[String],
-) -> Result<Option<v1::StoredEntry>, ClientError> {
-    let stems = Vec::from_iter(payment_keys.iter().map(|key| Key::of_return(key, back).old_stem()));
-    let found = books.attempts(stems.iter()).await?;
+    stems: &[String],
+    found: &'s Attempts,
+) -> Option<&'s v1::StoredEntry> {
     let is_ours = |stored: &&v1::StoredEntry| {
         stored.entry.as_ref().is_some_and(|entry| {
-            is_entry_of(back, entry, payment_keys.len() > 1)
+            is_entry_of(back, entry, stems.len() > 1)
                 || Tombstone::read(entry).is_some_and(|tombstone| tombstone.is_of_message(back))
         })
     };
-    Ok(stems
+    stems
         .iter()
         .flat_map(|stem| found.of(stem))
         .filter(is_ours)
         .min_by_key(|it| it.refused.is_some() || is_tombstone(it))
-        .cloned())
 }
 
 /// The hash by which a list names a transaction. `sender` is empty, unless the rejection holds only for that sender.

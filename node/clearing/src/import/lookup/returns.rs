@@ -14,7 +14,7 @@ use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::books::{Books, Dates, concurrently};
+use super::books::{Books, Dates};
 use super::held::{self, Payment};
 use super::legacy;
 use super::originals::stated_seqs;
@@ -106,19 +106,21 @@ impl Searched {
 pub(crate) async fn find(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Vec<Found>, ClientError> {
     let single = Vec::from_iter(returns.iter().copied().filter(|back| back.returned.is_none()));
     let searched = search(books, &single).await?;
-    let recorded = returns.iter().map(async |back| {
+    let old_keys = returns.iter().map(|back| {
         let named =
             || searched.named(back).into_iter().flat_map(|paid| searched.parts_of(paid)).map(|paid| paid.key);
         let keys = back
             .returned
             .map_or_else(|| Vec::from_iter(BTreeSet::from_iter(named())), |it| it.part_keys.clone());
-        legacy::recorded_return(books, back, &keys).await
+        legacy::return_keys(back, &keys)
     });
-    let recorded = concurrently(recorded.collect()).await?;
+    let old_keys = Vec::from_iter(old_keys);
+    let old = books.attempts(old_keys.iter().flatten()).await?;
     let (mut found, mut divided) = (Vec::with_capacity(returns.len()), BTreeSet::new());
-    for (back, recorded) in returns.iter().zip(recorded) {
+    for (back, keys) in returns.iter().zip(&old_keys) {
+        let recorded = legacy::recorded_return(back, keys, &old);
         found.push(match (recorded, back.returned, searched.payment(back)) {
-            (Some(stored), ..) => Found::Answer(Box::new(stored)),
+            (Some(stored), ..) => Found::Answer(Box::new(stored.clone())),
             (_, Some(division), _) => Found::Payment(division.clone()),
             (.., Err(cause)) => Found::Nothing(cause),
             (.., Ok(named)) => {
@@ -167,7 +169,9 @@ async fn search(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Searc
     let old_keys = Vec::from_iter(returns.iter().flat_map(|back| old_keys(back, &books.banks)));
     let old = books.attempts(old_keys.iter()).await?;
     entries.extend(old_keys.iter().flat_map(|key| old.of(key)).cloned());
-    entries.extend(books.by_seqs(returns.iter().flat_map(|back| stated_seqs(back))).await?.into_values());
+    let known = BTreeSet::from_iter(entries.iter().map(|stored| stored.seq));
+    let seqs = returns.iter().flat_map(|back| stated_seqs(back)).filter(|seq| !known.contains(seq));
+    entries.extend(books.by_seqs(seqs).await?.into_values());
 
     let named = Searched::from_entries(books, entries.clone()).await?;
     // Another return's seq may have brought one of several payments that have this one's TxId.
