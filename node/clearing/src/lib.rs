@@ -23,6 +23,7 @@ pub mod import;
 pub mod inclusion;
 #[allow(missing_docs)]
 pub mod pack;
+pub mod prefetch;
 #[allow(missing_docs)]
 pub mod reconcile;
 #[allow(missing_docs)]

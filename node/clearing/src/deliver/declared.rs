@@ -32,7 +32,7 @@ pub(super) struct Declared {
     pub(super) has_payment_rules: bool,
     fees: FeeAccounts,
     /// As in the journal.
-    all_rules_from: u64,
+    pub(super) all_rules_from: u64,
     /// The names of the clearing house.
     houses: Vec<String>,
 }

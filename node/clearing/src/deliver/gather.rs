@@ -69,7 +69,8 @@ impl<'a> Gatherer<'a> {
         let entries: Vec<_> = chunk.iter().flat_map(|(stored, _)| stored).collect();
         let mut holds = self.holds.holds_of(&entries).await?.into_iter();
         let has_payment_rules = self.declared.has_payment_rules;
-        let targets = Targets { client: self.context.journals, journal: &self.journal, has_payment_rules };
+        let (client, has_all_rules) = (self.context.journals, self.declared.all_rules_from > 0);
+        let targets = Targets { client, journal: &self.journal, has_payment_rules, has_all_rules };
         let mut targets = targets.find(&entries).await?;
         for (stored, made) in chunk {
             let mut stored = match stored {

@@ -17,6 +17,7 @@ use crate::context::Journals;
 use crate::holds::{booked_as, fill, linked_key, linking_to};
 use crate::import::{definition_key, is_imported};
 use crate::once::{self, is_refused_as};
+use crate::prefetch::Prefetched;
 
 const LOOKUPS_IN_FLIGHT: usize = 32;
 /// No business date lies before this one.
@@ -46,16 +47,22 @@ fn paid_to_returner(paid: &v1::StoredEntry, back: &v1::Entry) -> i64 {
         .fold(0, |sum, it| sum.saturating_add(it.amount))
 }
 
+/// The key of a booked POST's hold.
+fn hold_key(stored: &v1::StoredEntry) -> Option<&str> {
+    booked_as(stored, Kind::Post).and(linked_key(stored))
+}
+
 fn reference(stored: &v1::StoredEntry) -> &str {
     stored.entry.as_ref().and_then(|entry| entry.references.as_ref()).map_or("", strongest_reference)
 }
 
-/// The journal, and whether its delivery follows the model of a payment.
+/// The journal, whether its delivery follows the model of a payment, and whether it has every rule.
 #[derive(Clone, Copy)]
 pub(super) struct Targets<'a> {
     pub(super) client: &'a dyn Journals,
     pub(super) journal: &'a str,
     pub(super) has_payment_rules: bool,
+    pub(super) has_all_rules: bool,
 }
 
 impl Targets<'_> {
@@ -67,7 +74,8 @@ impl Targets<'_> {
         let reversals = || {
             entries.iter().filter_map(|it| Some((it.seq, booked_as(it, Kind::Reversal)?, linked_key(it)?)))
         };
-        let lookups = Vec::from_iter(reversals().map(|(seq, _, key)| self.read(seq, key)));
+        let known = self.prefetch(reversals().map(|(.., key)| key.to_owned()).collect()).await;
+        let lookups = Vec::from_iter(reversals().map(|(seq, _, key)| self.read(&known, seq, key)));
         let mut targets: HashMap<_, _> =
             stream::iter(lookups).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await?;
 
@@ -91,21 +99,43 @@ impl Targets<'_> {
         Ok(targets)
     }
 
-    async fn get(self, key: &str) -> Result<v1::StoredEntry, ClientError> {
-        once::get(self.client, self.journal, By::Key(key.to_owned())).await
+    /// The entries with these keys, with their holds and the notes about their messages.
+    async fn prefetch(self, keys: BTreeSet<String>) -> Prefetched {
+        let mut known = Prefetched::default();
+        if self.has_all_rules {
+            known.add(self.client, self.journal, keys.clone()).await;
+            let further = |paid| hold_key(paid).map(str::to_owned).or_else(|| self.note_key(paid));
+            let further = keys.iter().filter_map(|key| known.entry(key)).filter_map(further).collect();
+            known.add(self.client, self.journal, further).await;
+        }
+        known
     }
 
-    async fn read(self, seq: u64, key: &str) -> Result<(u64, Target), ClientError> {
-        let mut target = Target { stored: self.get(key).await?, hold: None, definition: None, posted: None };
-        if let Some(key) = booked_as(&target.stored, Kind::Post).and(linked_key(&target.stored)) {
-            let hold = self.get(key).await?;
+    /// The key of the note that may name the definition of a payment's message.
+    fn note_key(self, paid: &v1::StoredEntry) -> Option<String> {
+        paid.entry
+            .as_ref()
+            .filter(|entry| self.has_payment_rules && is_imported(entry))
+            .and_then(definition_key)
+    }
+
+    async fn get(self, known: &Prefetched, key: &str) -> Result<v1::StoredEntry, ClientError> {
+        match known.entry(key) {
+            Some(stored) => Ok(stored.clone()),
+            None => once::get(self.client, self.journal, By::Key(key.to_owned())).await,
+        }
+    }
+
+    async fn read(self, known: &Prefetched, seq: u64, key: &str) -> Result<(u64, Target), ClientError> {
+        let stored = self.get(known, key).await?;
+        let mut target = Target { stored, hold: None, definition: None, posted: None };
+        if let Some(key) = hold_key(&target.stored) {
+            let hold = self.get(known, key).await?;
             hold.entry.iter().for_each(|hold| fill(&mut target.stored, hold));
             target.hold = Some(hold);
         }
-        let imported =
-            target.stored.entry.as_ref().filter(|entry| self.has_payment_rules && is_imported(entry));
-        if let Some(key) = imported.and_then(definition_key) {
-            let note = match self.get(&key).await {
+        if let Some(key) = self.note_key(&target.stored).filter(|key| !known.is_free(key)) {
+            let note = match self.get(known, &key).await {
                 Err(error) if is_refused_as(&error, Reason::EntryNotFound) => None,
                 note => Some(note?).filter(|note| note.seq < seq).and_then(|note| note.entry),
             };
@@ -126,9 +156,7 @@ impl Targets<'_> {
         let keys: BTreeSet<String> = holds.keys().map(|key| (*key).to_owned()).collect();
         let mut posts = HashMap::<_, Vec<_>>::new();
         for mut post in linking_to(self.client, self.journal, &keys, (from, "")).await? {
-            if let Some(hold) =
-                booked_as(&post, Kind::Post).and(linked_key(&post)).and_then(|key| holds.get(key))
-            {
+            if let Some(hold) = hold_key(&post).and_then(|key| holds.get(key)) {
                 fill(&mut post, hold);
                 posts.entry((hold.key.clone(), reference(&post).to_owned())).or_default().push(post);
             }
