@@ -8,8 +8,10 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_clearing::Journals;
 use tercet_clearing::conversion::question_of;
+use tercet_clearing::holds::booked_as;
 use tercet_clearing::house::house_name;
 use tercet_clearing::participants::Banks;
+use tercet_clearing::prefetch::Prefetched;
 use tercet_ledger::left_out::mark_key;
 use tercet_ledger::payment::is_given;
 use tercet_proto::client::ClientError;
@@ -334,11 +336,39 @@ impl<'a> Present<'a> {
         Ok(Some(target.into_iter().chain(hold).collect()))
     }
 
-    /// Looks a lost entry up.
-    pub(super) async fn holders(&self, old: &Old) -> Result<Holders, Error> {
+    /// What has the keys of some lost entries, by journal. Only a single look-up can pass a hole.
+    pub(super) async fn prefetch(&self, lost: &[Old]) -> HashMap<String, Prefetched> {
+        let mut keys = BTreeMap::<&str, BTreeSet<String>>::new();
+        for Old { entry, salvaged, .. } in lost.iter().filter(|_| self.probe.is_none()) {
+            if self.journals.get(&salvaged.journal).is_some_and(|it| it.settings.all_rules_from > 0) {
+                keys.entry(&salvaged.journal).or_default().insert(entry.key.clone());
+            }
+        }
+        let look_up = async |(journal, keys): (&str, BTreeSet<String>)| {
+            let mut known = Prefetched::default();
+            known.add(self.client, journal, keys).await;
+            (journal.to_owned(), known)
+        };
+        stream::iter(Vec::from_iter(keys.into_iter().map(look_up))).buffered(LOOKUPS).collect().await
+    }
+
+    /// What has the key of a lost entry. Only a single look-up gives a hold its fate.
+    async fn own(&self, old: &Old, known: Option<&Prefetched>) -> Result<Lookup, Error> {
+        let key = &old.entry.key;
+        match known.and_then(|known| known.entry(key)) {
+            Some(stored) if booked_as(stored, Kind::Hold).is_none() => {
+                Ok(Lookup::Found(Box::new(as_refusal(stored.clone()))))
+            }
+            _ if known.is_some_and(|known| known.is_free(key)) => Ok(Lookup::Free),
+            _ => self.by_key(&old.salvaged.journal, key).await,
+        }
+    }
+
+    /// Looks a lost entry up. `known` is what [`Self::prefetch`] has found in its journal.
+    pub(super) async fn holders(&self, old: &Old, known: Option<&Prefetched>) -> Result<Holders, Error> {
         let (name, entry) = (&old.salvaged.journal, &old.entry);
         let Some(journal) = self.journals.get(name) else { return Ok(Holders::default()) };
-        let own = self.by_key(name, &entry.key).await?;
+        let own = self.own(old, known).await?;
         let rebooked = |key: &str| journal.rebooked.get(&transaction_of(key)).into_iter().flatten();
         let mut holders = Holders {
             is_unreadable: matches!(own, Lookup::InHole),

@@ -2,11 +2,13 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_base::hex::encode as hex;
+use tercet_clearing::prefetch::Prefetched;
 use tercet_clearing::text::utc;
 use tercet_datadir::salvage::{Evidence, Found, History, SalvageError};
 use tercet_ledger::placement::Class;
 use tercet_ledger::records::{AS_WRITER, is_delivery_key, is_salvaged_hold_key};
 use tercet_proto::json::{ENTRY, to_json};
+use tercet_proto::limits::MAX_FIND_REFERENCES;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 
@@ -100,12 +102,11 @@ pub(super) async fn survey(
     for (journal, shared) in journals() {
         present.search(journal, shared).await?;
     }
-    let look_up = async |old: Result<Old, SalvageError>| {
-        let old = old?;
+    let look_up = async |old: Old, known: Option<&Prefetched>| {
         if is_plan(&old) {
             return Ok((old, Holders::default()));
         }
-        let mut holders = present.holders(&old).await?;
+        let mut holders = present.holders(&old, known).await?;
         if let Some(Body::Settlement(lost)) =
             old.entry.body.as_ref().filter(|_| holders.own.as_ref().is_some_and(|own| own.refused.is_none()))
         {
@@ -119,8 +120,13 @@ pub(super) async fn survey(
     let (mut entries, mut request) = (entries_and_plans(groups).peekable(), Vec::<Line>::new());
     while entries.peek().is_some() {
         // All look-ups end before `take` runs, because they would time out while it does.
-        let looked_up = stream::iter(entries.by_ref().take(16 * LOOKUPS)).map(&look_up).buffered(LOOKUPS);
-        for (mut old, holders) in looked_up.try_collect::<Vec<_>>().await? {
+        let lost = entries.by_ref().take(MAX_FIND_REFERENCES).collect::<Result<Vec<_>, _>>()?;
+        let known = present.prefetch(&lost).await;
+        let looked_up = stream::iter(lost).map(|old| {
+            let known = known.get(&old.salvaged.journal);
+            look_up(old, known)
+        });
+        for (mut old, holders) in looked_up.buffered(LOOKUPS).try_collect::<Vec<_>>().await? {
             let dates = present.journals.get(&old.salvaged.journal).map(|journal| &journal.dates);
             let verdict = if is_plan(&old) {
                 plans.judge(client, &old).await?
