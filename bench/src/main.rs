@@ -5,6 +5,7 @@
 mod bed;
 mod clearing;
 mod cluster;
+mod commands;
 mod compare;
 mod conditions;
 mod delayed;
@@ -48,6 +49,7 @@ use tracing_subscriber::EnvFilter;
 
 use clearing::ClearingArgs;
 use cluster::ClusterArgs;
+use commands::CommandsArgs;
 use compare::CompareArgs;
 use diff::DiffArgs;
 use failover::FailoverArgs;
@@ -90,6 +92,7 @@ Examples:
   tercet-bench clearing --seconds 30
   tercet-bench switch --parts payments,lookups,timeouts
   tercet-bench limits --only participants,holds --rounds 3
+  tercet-bench commands --only import,import-returns --with-tercet old/tercet --rounds 5
   tercet-bench diff before/report.json after/report.json
 
 Build with --release, and give a --dir on the disk that is to be measured. docs/performance/benchmarks.md has the methods.")]
@@ -120,6 +123,8 @@ enum Verb {
     Switch(SwitchArgs),
     /// Each documented limit, at a tenth and in full, while one client pays
     Limits(LimitsArgs),
+    /// CPU time and peak memory of each command and each client, at two sizes, the worst first
+    Commands(CommandsArgs),
     /// How a node comes back as the ledger grows, and the cost of a lost or a new node
     Recover(RecoverArgs),
     /// Five times what the cluster carries, in requests of each size, with a single payer beside them
@@ -179,6 +184,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Clearing(args) => clearing::run(args),
         Verb::Switch(args) => switch::run(args),
         Verb::Limits(args) => limits::run(args),
+        Verb::Commands(args) => commands::run(args),
         Verb::Recover(args) => recover::run(args),
         Verb::Overload(args) => overload::run(args),
         Verb::Filters(args) => strain::filters(args),

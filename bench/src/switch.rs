@@ -23,7 +23,7 @@ use crate::{WrongUsage, number_in};
 use program::Program;
 
 /// Bytes of a payment in the log, for the floor.
-const ENTRY_BYTES: usize = 200;
+pub(crate) const ENTRY_BYTES: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {

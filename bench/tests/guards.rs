@@ -62,6 +62,9 @@ fn a_flag_that_would_have_no_effect_is_refused() {
         ("switch --day 1000", "--day"),
         ("switch --parts seal --callers 8", "--callers"),
         ("switch --parts security --tls off", "--tls"),
+        ("commands --tls on", "--tls"),
+        ("commands --in-process", "--in-process"),
+        ("commands --only imports", "--only"),
         ("age --only holds --days 2,4", "--days"),
         ("age --only days --payments 2,4", "--payments"),
     ] {
@@ -81,6 +84,7 @@ fn flags_that_agree_with_what_is_measured_are_accepted() {
         "recover --entries 500,1000 --lone 50 --batch 50 --only start,archive --brief --repeats 3 --away 0.2",
         "recover --only seed --entries 20000 --away 1 --seconds 1 --warmup 0.5",
         "age --payments 2000,4000 --days 2,4",
+        "commands --only import,backup-run --payments 100 --with-tercet old --rounds 2",
         "switch --parts payments,security,lookups,seal,timeouts --rounds 1 --seconds 1 --day 20000 --holds 2000",
     ] {
         let (code, said) = bench(dir.path(), line);

@@ -42,6 +42,12 @@ impl Usage {
         })
     }
 
+    /// Lets a process's peak memory begin again at what is resident now.
+    pub(crate) fn reset_peak(pid: u32) -> Result<()> {
+        let path = format!("/proc/{pid}/clear_refs");
+        fs::write(&path, "5").context(path)
+    }
+
     /// CPU time since `earlier`, in seconds.
     pub(crate) fn cpu_seconds_since(&self, earlier: &Self) -> f64 {
         self.user_seconds + self.system_seconds - earlier.user_seconds - earlier.system_seconds

@@ -19,7 +19,7 @@ use crate::clearing::{declaration, entry, transfer};
 use crate::setup::journal;
 
 /// The banks that pay each other. One more is declared, and takes no part in the numbered payments.
-pub(super) const BANKS: usize = 500;
+pub(crate) const BANKS: usize = 500;
 const BATCH: usize = 1_000;
 const BATCHES_AT_ONCE: usize = 4;
 
@@ -29,7 +29,7 @@ pub(crate) fn uetr(number: usize) -> String {
     format!("{:08x}-{:04x}-4{:03x}-8000-{number:012x}", mixed >> 32, (mixed >> 16) & 0xffff, mixed & 0xfff)
 }
 
-pub(super) fn postings(number: usize) -> Vec<v1::Posting> {
+pub(crate) fn postings(number: usize) -> Vec<v1::Posting> {
     transfer(number, BANKS, 100 + (number % 9_973) as i64)
 }
 
@@ -43,13 +43,13 @@ pub(super) fn payment(kind: Kind, number: usize) -> Entry {
 
 /// A journal with banks and a clearing house.
 #[derive(Clone)]
-pub(super) struct Journal {
+pub(crate) struct Journal {
     pub(super) name: &'static str,
     channels: Vec<Client>,
 }
 
 impl Journal {
-    pub(super) async fn create(bed: &Bed, name: &'static str) -> Result<Self> {
+    pub(crate) async fn create(bed: &Bed, name: &'static str) -> Result<Self> {
         let this = Self { name, channels: bed.channels.clone() };
         this.client(0).create_journal(journal(name)).await.context("creating the journal")?;
         let (account, participant) = ("TERCET".to_owned(), "TERCET".to_owned());
@@ -63,7 +63,7 @@ impl Journal {
     }
 
     /// The connection that this caller uses.
-    pub(super) fn client(&self, caller: usize) -> &Client {
+    pub(crate) fn client(&self, caller: usize) -> &Client {
         &self.channels[caller % self.channels.len()]
     }
 
@@ -89,7 +89,7 @@ impl Journal {
     }
 
     /// Books the payments or holds with these numbers in batches.
-    pub(super) async fn fill(&self, kind: Kind, numbers: Range<usize>) -> Result<()> {
+    pub(crate) async fn fill(&self, kind: Kind, numbers: Range<usize>) -> Result<()> {
         let batches = numbers.clone().step_by(BATCH).map(|first| {
             let entries = (first..numbers.end.min(first + BATCH)).map(|number| payment(kind, number));
             self.book(first / BATCH, entries.collect())
