@@ -35,6 +35,26 @@ UNUSED_FLAG = "would have no effect"
 # In an open loop, one such pause of the bare disk decides the p99 of a whole rate.
 STALL_US = 100_000
 
+# The tables from `commands`: their cases, and the title of each. They show the large size, which is ten times the usual one.
+CASES = {
+    "day": {
+        "import": "`import`, with answers",
+        "read": "`read`",
+        "statement-short": "`statement` with ten entries",
+        "find": "`find`",
+        "pack-make": "`pack make`",
+        "pack-verify": "`pack verify`",
+    },
+    "backup": {
+        "backup-run": "the first `backup run`",
+        "backup-verify": "`backup verify`",
+        "backup-verify-deep": "`backup verify --deep`",
+        "restore-plan": "`restore plan --quick`",
+        "restore-run": "`restore run` for one node",
+    },
+}
+USUAL_PAYMENTS = {"day": 100_000, "backup": 1_000_000}
+
 BRIEF = "--seconds 0.5 --warmup 0.2 --floor-seconds 0.1"
 # The arguments of each measurement: for figures, and for --tiny.
 COMMANDS = {
@@ -44,6 +64,10 @@ COMMANDS = {
     "failover": ("failover --rounds 10", "failover --rounds 1"),
     "log": ("log --sizes 4096,1048576 --depths 1,16", "log --sizes 4096 --depths 1 --seconds 0.1"),
     "stores": ("compare --rounds 7 --seconds 5 --batch 8189", f"compare --with batches --rounds 1 --clients 4 --batch 20 {BRIEF}"),
+    "stores-geo": (
+        "compare --class geo --rounds 7 --seconds 5 --batch 8189",
+        f"compare --class geo --with batches --rounds 1 --clients 4 --batch 20 {BRIEF}",
+    ),
     "growth": (
         "recover --entries 1000000,10000000 --lone 100000 --payload 0 --only start,archive --brief --repeats 3",
         "recover --entries 500,1000 --lone 50 --batch 50 --payload 0 --only start,archive --brief --away 0.2",
@@ -56,29 +80,8 @@ COMMANDS = {
         "switch --parts lookups,seal,timeouts --rounds 1",
         "switch --parts lookups,seal,timeouts --rounds 1 --day 100 --holds 100 --due-after 3 --floor-seconds 0.1",
     ),
-    "day": ("bench/day_marks.py --entries 1000000", "bench/day_marks.py --entries 1000 --rounds 1"),
-    "backup": ("bench/backup_marks.py --entries 10000000 --restore-only", "bench/backup_marks.py --entries 200000 --restore-only --rounds 1"),
+    **{name: tuple(f"commands --payments {size} --only {','.join(CASES[name])}" for size in (usual, 100)) for name, usual in USUAL_PAYMENTS.items()},
 }
-# The measurements that a script makes: which of its lines are shown, and under which name.
-SCRIPTS = {
-    "day": {
-        "import of the day, with answers": "`import`, with answers",
-        "R: read of the day": "`read`",
-        "statement with ten entries": "`statement` with ten entries",
-        "one look-up": "`find`",
-        "pack make": "`pack make`",
-        "pack verify": "`pack verify`",
-    },
-    "backup": {
-        "the first backup": "the first `backup run`",
-        "backup verify": "`backup verify`",
-        "backup verify --deep": "`backup verify --deep`",
-        "restore plan --quick": "`restore plan --quick`",
-        "restore run": "`restore run` for one node",
-    },
-}
-# A script's line with the name of a work, its seconds and its peak memory in MiB.
-COST = re.compile(r"^(\S.*?) +(\d+\.\d+) +(\d+\.\d+)\b", re.MULTILINE)
 STORES = {
     "etcd": "etcd",
     "nats": "NATS JetStream",
@@ -111,7 +114,7 @@ class Measurements:
         return [platform.node(), platform.release(), str(len(os.sched_getaffinity(0))), *digests]
 
     def command(self, name: str) -> str:
-        return ("" if name in SCRIPTS else "tercet-bench ") + COMMANDS[name][self.is_tiny]
+        return "tercet-bench " + COMMANDS[name][self.is_tiny]
 
     def __getitem__(self, name: str) -> Any:
         if name not in self.results:
@@ -128,14 +131,9 @@ class Measurements:
 
     def measure(self, name: str) -> dict[str, Any]:
         print(self.command(name), file=sys.stderr, flush=True)
-        program, *words = self.command(name).split()
+        words = [str(self.bench), *self.command(name).split()[1:], "--json", "--dir", str(self.work / "data")]
+        words += ["--plot", str(self.plot)] if name == "sweep" else []
         environment = {**os.environ, "TERCET_BIN": str(self.tercet)}
-        if name in SCRIPTS:
-            words = [sys.executable, str(REPOSITORY / program), *words]
-            environment["TMPDIR"] = str(self.work)
-        else:
-            words = [str(self.bench), *words, "--json", "--dir", str(self.work / "data")]
-            words += ["--plot", str(self.plot)] if name == "sweep" else []
         done = subprocess.run(words, capture_output=True, text=True, check=False, env=environment)
         sys.stderr.write(done.stderr)
         if done.returncode != 0:
@@ -144,7 +142,7 @@ class Measurements:
             raise Failure("a program was built again during the run")
         if "lies in memory" in done.stderr:
             raise Failure(f"{self.work} lies in memory: give a --work on the disk")
-        figures: Any = costs_of(name, done.stdout) if name in SCRIPTS else json.loads(done.stdout)
+        figures = json.loads(done.stdout)
         if name in ("cluster", "distance") and any(case["failed"] for case in figures.get("cases") or figures["classes"]):
             raise Failure(f"requests have failed in {name}")
         if unknown := [row["what"] for row in figures.get("rows", []) if row["seen"] is None]:
@@ -158,7 +156,7 @@ class Measurements:
         if stall := stall_of(self[name]):
             own.append(f"one write to the bare disk took {duration(stall)}")
         warnings = "".join(f" Warning: {warning.rstrip('.')}." for warning in own)
-        return f"Measured by `{'python ' if name in SCRIPTS else ''}{self.command(name)}`.{warnings}"
+        return f"Measured by `{self.command(name)}`.{warnings}"
 
     def own_origin(self, name: str) -> str:
         """The machine and build of a measurement that was made apart from the others."""
@@ -172,22 +170,6 @@ def stall_of(figures: Any) -> float | None:
     """The slowest write of the floor, if that was a stall. Tercet's own figures never cause a repetition."""
     slowest: float = figures["floors"][0]["latency"]["max_us"] if figures.get("floors") else 0
     return slowest if slowest > STALL_US else None
-
-
-def costs_of(script: str, output: str) -> dict[str, list[float]]:
-    found = {work: [float(seconds), float(peak)] for work, seconds, peak in COST.findall(output)}
-    if missing := [work for work in SCRIPTS[script] if work not in found]:
-        raise Failure(f"{script} has printed no time for: {'; '.join(missing)}")
-    return found
-
-
-def check_scripts() -> None:
-    """What the scripts lack is named before anything is measured."""
-    started = subprocess.run([sys.executable, REPOSITORY / "bench/backup_marks.py", "--help"], stdout=subprocess.DEVNULL, check=False)
-    if started.returncode != 0:
-        raise Failure(f"{sys.executable} cannot start the scripts, which need: pip install -r chaos/acceptance/requirements.txt")
-    if not shutil.which("time"):
-        raise Failure("GNU time is not installed")
 
 
 def duration(us: float) -> str:
@@ -274,11 +256,11 @@ def stores(measured: Measurements) -> str:
     for name, ratios in measured["stores"]["ratios"].items():
         ranges = [(ratios[what], ratios[f"{what}_range"]) for what in ("throughput", "p50", "p99")]
         shown = [f"{median:.2f} ({ends['min']:.2f} to {ends['max']:.2f})" for median, ends in ranges]
-        rows.append([STORES[name], ratios["version"], *shown])
+        rows.append([STORES[name], ratios["version"], *shown, f"{measured['stores-geo']['ratios'][name]['throughput']:.2f}"])
     # `compare` leaves out a store whose program is not on the PATH.
     missing = [title for name, title in STORES.items() if name != "batches" and name not in measured["stores"]["ratios"]]
     note = f"\n\nNot measured: {'; '.join(missing)}." if missing else ""
-    return table(["Tercet over", "version", "throughput", "p50", "p99"], rows) + note
+    return table(["Tercet over", "version", "throughput", "p50", "p99", "throughput with `--class geo`"], rows) + note
 
 
 def growth(measured: Measurements) -> str:
@@ -380,16 +362,23 @@ def large_day(measured: Measurements) -> str:
 
 def overload(measured: Measurements) -> str:
     rows = Rows(measured, "overload")
-    columns = ["capacity, entries/s", "offered over capacity", "receipts over capacity", "booked entries with a receipt, %", "slowest single payment, s"]
+    columns = [
+        "capacity, entries/s",
+        "offered over capacity",
+        "receipts over capacity",
+        "booked entries with a receipt, %",
+        "slowest single payment, s",
+    ]
     sizes = zip(*(rows.all(f"# a request: {what}") for what in columns), strict=True)
     return table(["entries a request", *columns], [[size[0][0], *(seen for _, seen in size)] for size in sizes])
 
 
-def costs(script: str, measured: Measurements) -> str:
+def costs(name: str, measured: Measurements) -> str:
+    large = {case["name"]: case["sizes"][-1] for case in measured[name]["cases"]}
     rows = []
-    for work, name in SCRIPTS[script].items():
-        seconds, peak = measured[script][work]
-        rows.append([name, f"{seconds:.1f} s" if seconds >= 1 else f"{seconds * 1e3:.0f} ms", f"{peak:,.0f} MiB"])
+    for case, title in CASES[name].items():
+        seconds, peak = large[case]["seconds"], large[case]["peak_mib"]
+        rows.append([title, f"{seconds:.1f} s" if seconds >= 1 else f"{seconds * 1e3:.0f} ms", f"{peak:,.0f} MiB"])
     return table(["command", "time", "its peak memory"], rows)
 
 
@@ -464,7 +453,7 @@ BLOCKS: dict[str, tuple[Callable[[Measurements], str], str | None]] = {
     "switch": (switch, "switch"),
     "security": (security, "security"),
     "large-day": (large_day, "large-day"),
-    **{script: (partial(costs, script), script) for script in SCRIPTS},
+    **{name: (partial(costs, name), name) for name in CASES},
 }
 
 
@@ -513,8 +502,8 @@ def main() -> None:
         filled(page, str, wanted)
     if not any(CLOSING in page.read_text(encoding="utf-8") for page in pages):
         raise Failure(f"no page below {options.root} has a block")
-    if any(block in SCRIPTS and block in wanted for page in pages for block in OPENING.findall(page.read_text(encoding="utf-8"))):
-        check_scripts()
+    if not shutil.which("time") and any(block in CASES for block in wanted):
+        raise Failure("GNU time is not installed")
     if options.programs is None:
         build = ["cargo", "build", "--release", "--locked", "--workspace", "--bin", "tercet", "--bin", "tercet-bench"]
         subprocess.run(build, cwd=REPOSITORY, check=True)
