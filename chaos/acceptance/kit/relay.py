@@ -1,6 +1,7 @@
-"""A gRPC endpoint in front of a node, at which chosen calls fail."""
+"""gRPC endpoints in front of a node, at which calls are counted, or chosen ones fail."""
 
 import threading
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -42,3 +43,31 @@ class FailingRelay(grpc.GenericRpcHandler):
                 return context.abort(error.code(), error.details())
 
         return grpc.unary_unary_rpc_method_handler(answer)
+
+
+class CountingRelay(FailingRelay):
+    """Passes all calls on, and counts them by method. Those of `method` break after so many `answers`."""
+
+    def __init__(self, node, method="", answers=0):
+        super().__init__(node, method)
+        self.calls, self.answers = Counter(), answers
+        topology = node.client.admin("GetTopology")
+        for one in topology.nodes:
+            one.client = self.endpoint if one.id == node.id else ""
+        self.topology = topology.SerializeToString()
+
+    def service(self, call):
+        method = call.method.rpartition("/")[2]
+
+        def answer(requests, context):
+            self.calls[method] += 1
+            try:
+                for number, message in enumerate([self.topology] if method == "GetTopology" else self.channel.stream_stream(call.method)(requests)):
+                    if method == self.method and number == self.answers:
+                        context.abort(grpc.StatusCode.UNIMPLEMENTED, "the relay breaks this call")
+                    yield message
+            except grpc.RpcError as error:
+                context.set_trailing_metadata(error.trailing_metadata())
+                context.abort(error.code(), error.details())
+
+        return grpc.stream_stream_rpc_method_handler(answer)

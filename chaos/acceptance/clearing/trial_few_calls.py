@@ -1,0 +1,63 @@
+"""Import, delivery and salvage look entries up together, and reach the same result if a call for many fails."""
+
+import uuid
+from functools import partial
+
+from kit import CITY, NEAR_RTT_MS, Cluster, eventually, wait_for
+from kit.delivery import A, B, C, Inbox
+from kit.folders import files_of
+from kit.iso_messages import agent, wrap
+from kit.protocol import PAYMENT
+from kit.recovery import append, entry
+from kit.relay import CountingRelay
+from kit.takeover import lose_the_city
+
+COUNT = 60
+FEW = COUNT // 4
+
+
+def returns(node, dir):
+    j = Inbox(node, dir, "returns")
+    uetrs = [str(uuid.UUID(int=number, version=4)) for number in range(COUNT)]
+    first = j.head() + 1
+    j.tercet("import", *(j.payment(f"P{at:02}", wrap("UETR", uetr)) for at, uetr in enumerate(uetrs)))
+    for at, uetr in enumerate(uetrs):
+        names = wrap("OrgnlUETR", uetr) + wrap("OrgnlClrSysRef", first + at)
+        terms = wrap("RtrdIntrBkSttlmAmt Ccy='CNY'", 100) + agent("InstgAgt", B) + agent("InstdAgt", A)
+        j.message(f"R{at:02}", "PmtRtr", wrap("TxInf", names + terms))
+    with CountingRelay(node) as j.node:
+        j.tercet("import", *sorted(j.dir.glob("inbox/R*")))
+        j.tercet("deliver", "--local", "--out", "together")
+        assert j.paid() == 0 and j.node.calls["GetEntry"] + j.node.calls["FindEntries"] < FEW, j.node.calls
+    with CountingRelay(node, "FindEntries") as j.node:
+        j.tercet("deliver", "--local", "--out", "singly")
+    together, singly = (files_of(j.dir / out / A) for out in ("together", "singly"))
+    assert together == singly and sum(text.count(b"<TxInf>") for text in singly.values()) == COUNT
+
+
+def salvage(cluster, dir):
+    """Each lost payment is a request of its own. The funds for one have been spent since."""
+    node, remote, j = cluster["a1"], cluster["c1"], Inbox(cluster["a1"], dir, "lost")
+    j.append({"kind": "ACCOUNT", "account": {"account": C, "limits": [{"currency": "CNY", "floor": "-100"}]}})
+    applied = cluster.leader().group(0).applied_index
+    wait_for("c1 has everything", lambda: remote.group(0).applied_index >= applied)
+    remote.kill()
+    keys = [f"lost-{number}" for number in range(COUNT)]
+    for key in keys:
+        append(node, j.name, entry(key, PAYMENT, C if key == "lost-9" else A, B, 100))
+    lose_the_city(cluster)
+    spent = append(remote, j.name, entry("spent", PAYMENT, C, A, 100))[0].seq
+    booked = lambda: [stored.entry.key for stored in eventually(partial(remote.client.read, j.name)) if stored.seq > spent]
+    book = partial(j.tercet, "salvage", *(cluster[name].dir for name in CITY), "--book", own=False, code=6)
+    with CountingRelay(remote) as j.node:
+        said = book()[1]
+        assert j.node.calls["GetEntry"] < FEW, j.node.calls
+    assert "1 to decide" in said and "the journal refuses it" in said and booked() == keys[:9] + keys[10:], said
+    with CountingRelay(remote, "FindEntries") as j.node:
+        assert f"0 booked now, {COUNT - 1} there already, 0 left out, 1 to decide" in book()[1]
+
+
+def trial(dir):
+    with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
+        returns(cluster.leader(), dir)
+        salvage(cluster, dir)
