@@ -5,9 +5,10 @@
 
 import base64
 import json
+import re
 from contextlib import ExitStack
 
-from kit import DAY, Cluster, cases, only_story
+from kit import DAY, Cluster, cases, only_story, run_tercet
 from kit.delivery import A, B, C
 from kit.held_payments import UETRS, Switch
 from kit.iso_messages import agent, wrap
@@ -94,6 +95,24 @@ def fees(cluster, dir):
         assert j.answer(j.payment("again", IDS)) == "RJCT AM05"
 
 
+def fees_in_pages(cluster, dir):
+    """A statement names the same payees whatever its pages are, and whether their entries are found by key or by seq."""
+    j = House(cluster["a1"], dir, "pages")
+    j.tercet("account", "declare", "FEES", "--role", "position", "--participant", "SWITCH", "--currency", "CNY", "--fees")
+    with_fees = (entry((A, -1_30), (payee, 1_00), ("FEES", 30), references={}) for payee in (C, B, C))
+    j.append(entry((A, -1_00), (B, 1_00), key="plain"), *with_fees)
+
+    def camt(endpoint, *flags):
+        return re.sub("<CreDtTm>[^<]*", "", run_tercet("statement", A, "--camt053", "--journal", j.name, "--endpoint", endpoint, *flags).stdout)
+
+    whole = camt(j.node.endpoint)
+    assert re.findall("<CdtrAcct><Id><Othr><Id>([^<]*)", whole) == [B, C, B, C]
+    assert camt(j.node.endpoint, "--page-size", 1) == whole
+    for method in ("FindEntries", "GetEntry"):
+        with FailingRelay(j.node, method) as relay:
+            assert camt(relay.endpoint) == whole, method
+
+
 def senders_words(cluster, dir):
     """The payee sees the branch that was instructed, and the payer gets a return of the message that it has sent."""
     j = House(cluster["a1"], dir, "words")
@@ -143,7 +162,7 @@ def split_fee(cluster, dir):
 
 def commands(dir):
     with Cluster(dir / "cluster") as cluster:
-        for story in (final_rejection, final_acceptance, unnamed_refund, fees, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
+        for story in (final_rejection, final_acceptance, unnamed_refund, fees, fees_in_pages, senders_words, unlisted_journals, unknown_fee_mark, split_fee):
             story(cluster, dir)
 
 

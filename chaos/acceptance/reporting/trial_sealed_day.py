@@ -3,6 +3,7 @@
 import csv
 import io
 import json
+import re
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -62,6 +63,8 @@ def statements(journal: Journal, dir: Path) -> None:
     assert [line["balance"] for line in whole["lines"]] == ["-5000", "0"] and whole["period"]["dates"] == DAYS, whole
     assert "-5,000" in journal.run("statement", LONG, "--from", DAYS[0]).stdout
     assert "<AppHdr" in journal.run("statement", LONG, "--camt053", "--envelope").stdout
+    camts = [journal.run("statement", LONG, "--from", DAYS[0], "--camt053", *pages).stdout for pages in ((), ("--page-size", 1), ("--page-size", 2))]
+    assert camts[0].count("<Stmt>") > 1 and len({re.sub("<CreDtTm>[^<]*", "", camt) for camt in camts}) == 1, camts
     assert "ACCOUNT_" in journal.run("statement", "nobody", code=3).stderr
     journal.run("statement", LONG, "--from", DAYS[1], "--to", DAYS[0], code=2)
 

@@ -1,5 +1,8 @@
 //! Finds the other side of a posting whose entry has a fee. A node names that side only if it is a single account.
 
+use std::collections::HashMap;
+use std::time::Duration;
+
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_ledger::payment::{Parties, Party, Purpose, is_compound, only_bank};
 use tercet_proto::client::{Client, ClientError};
@@ -12,6 +15,10 @@ use crate::house::house_name;
 use crate::participants::Banks;
 use crate::records::FeeAccounts;
 
+const KEYS_IN_A_CALL: usize = 500;
+const CALLS_IN_FLIGHT: usize = 2;
+/// A look-up by key waits while one of its payments has not reached its own class. A statement must not wait for that.
+const PATIENCE: Duration = Duration::from_secs(2);
 const LOOKUPS_IN_FLIGHT: usize = 32;
 
 /// The account that has paid this line, or that it has paid. None: the line may be a fee, or the entry does not tell.
@@ -68,22 +75,74 @@ pub(crate) fn is_missing(line: &v1::StatementLine) -> bool {
     line.counterparty.is_empty() && matches!(line.kind(), Kind::Payment | Kind::Post | Kind::Reversal)
 }
 
-/// Looks up the entry of each line, and sets the counterparty if the entry tells it.
+/// Looks up the entry of each line that [`is_missing`], and sets the counterparty if the entry tells it. Returns whether any has changed.
+///
+/// Many keys fit into one call, but only one seq. So seqs serve only for what the keys have not given.
 pub(crate) async fn complete(
     client: &Client,
     journal: &str,
     banks: &Banks,
-    lines: Vec<&mut v1::StatementLine>,
-) -> Result<(), ClientError> {
-    let complete = async |line: &mut v1::StatementLine| {
-        let request = v1::GetEntryRequest {
-            journal: journal.to_owned(),
-            by: Some(By::Seq(line.seq)),
-            ..Default::default()
-        };
-        let entry = client.get_entry(request).await?.entry.unwrap_or_default();
-        line.counterparty = counterparty(&entry, line, banks).unwrap_or_default().to_owned();
-        Ok(())
+    lines: &mut [v1::StatementLine],
+) -> Result<bool, ClientError> {
+    let mut open = Vec::from_iter(lines.iter_mut().filter(|line| is_missing(line)).map(Lookup::new));
+    let by_keys = async |batch: &mut [Lookup<'_>]| {
+        let request = request_by_keys(journal, batch);
+        let found = tokio::time::timeout(PATIENCE, client.find_entries(&request, &|_| {})).await;
+        let Ok(Ok(found)) = found else { return false };
+        answer_each(batch, &found.entries, banks);
+        true
     };
-    stream::iter(lines).map(&complete).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
+    let calls = stream::iter(open.chunks_mut(KEYS_IN_A_CALL)).map(&by_keys).buffer_unordered(CALLS_IN_FLIGHT);
+    calls.all(std::future::ready).await;
+
+    let by_seq = async |lookup: &mut Lookup<'_>| {
+        let by = Some(By::Seq(lookup.line.seq));
+        let request = v1::GetEntryRequest { journal: journal.to_owned(), by, ..Default::default() };
+        lookup.answer(&client.get_entry(request).await?, banks);
+        Ok::<(), ClientError>(())
+    };
+    let rest = stream::iter(open.iter_mut().filter(|lookup| !lookup.is_answered));
+    rest.map(&by_seq).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect::<()>().await?;
+    Ok(open.iter().any(|lookup| !is_missing(lookup.line)))
+}
+
+/// A line whose entry is wanted.
+struct Lookup<'a> {
+    line: &'a mut v1::StatementLine,
+    is_answered: bool,
+}
+
+impl<'a> Lookup<'a> {
+    const fn new(line: &'a mut v1::StatementLine) -> Self {
+        Self { line, is_answered: false }
+    }
+
+    fn answer(&mut self, stored: &v1::StoredEntry, banks: &Banks) {
+        let other = stored.entry.as_ref().and_then(|entry| counterparty(entry, self.line, banks));
+        self.line.counterparty = other.unwrap_or_default().to_owned();
+        self.is_answered = true;
+    }
+}
+
+/// The dates are for nodes of 0.5.0, which ignore `by_name` and search.
+fn request_by_keys(journal: &str, batch: &[Lookup<'_>]) -> v1::FindEntriesRequest {
+    let dates = || batch.iter().map(|lookup| &lookup.line.date);
+    v1::FindEntriesRequest {
+        journal: journal.to_owned(),
+        references: batch.iter().map(|lookup| lookup.line.key.clone()).collect(),
+        by_name: true,
+        from_date: dates().min().cloned().unwrap_or_default(),
+        to_date: dates().max().cloned().unwrap_or_default(),
+        ..Default::default()
+    }
+}
+
+/// Goes by seqs, because a key also finds the entries that have it as a reference.
+fn answer_each(batch: &mut [Lookup<'_>], found: &[v1::StoredEntry], banks: &Banks) {
+    let by_seq: HashMap<_, _> = found.iter().map(|stored| (stored.seq, stored)).collect();
+    for lookup in batch {
+        if let Some(stored) = by_seq.get(&lookup.line.seq) {
+            lookup.answer(stored, banks);
+        }
+    }
 }

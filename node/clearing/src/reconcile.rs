@@ -5,6 +5,7 @@
 mod camt;
 mod columns;
 mod compare;
+mod details;
 mod entry;
 mod error;
 mod facts;
@@ -12,7 +13,6 @@ mod item;
 mod json;
 mod names;
 mod pairs;
-mod parties;
 mod posts;
 mod rows;
 mod source;
@@ -22,27 +22,35 @@ mod tests;
 mod totals;
 mod unchecked;
 
+use std::collections::HashMap;
+use std::num::NonZeroU32;
+
 use tercet_iso20022::message::Direction;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::{Client, Progress};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
+use tokio::sync::OnceCell;
 
 use self::compare::{Books, compare};
 pub use self::compare::{ComparedBalance, Comparison, Difference};
+use self::details::Details;
+pub use self::details::{References, Texts};
 pub use self::error::FileError;
 pub use self::facts::Values;
-use self::item::{Claim, Source, shifted};
-pub use self::item::{Edge, Item, Kind, Mismatch, References, StatedBalance, money};
+use self::item::{Claim, Field, Source, shifted};
+pub use self::item::{Edge, Item, Kind, Mismatch, StatedBalance, money};
 pub use self::json::to_json;
 use self::names::Names;
 pub use self::source::Parsed;
 pub use self::unchecked::{Reason, Subject, Unchecked};
 use crate::amounts::minor_units;
+use crate::counterparties::{self, is_missing};
 use crate::failure::Failure;
 use crate::house::house_name;
+use crate::participants::Banks;
 use crate::records::Tie;
-use crate::statement::{first_unread_hold, never_posted};
+use crate::statement::{PAGE_LINES, never_posted};
 use crate::{Host, Notice};
 
 /// An entry that the period lacks is looked for so many days before and after it, to tell a wrong date from a missing entry.
@@ -111,24 +119,25 @@ pub async fn reconcile<T>(
 
     let today = BusinessDate::parse(&journal.business_date);
     let compared = source.currencies.clone();
-    let fetch = Fetch { client, request, waiting, currencies: &currencies, today, compared };
+    let names_a_bank = |item| source.facts(item).any(|fact| matches!(fact.field, Field::Bank(_)));
+    let banks = source.items.iter().any(names_a_bank).then(OnceCell::new);
+    let fetch = Fetch { client, request, waiting, currencies: &currencies, today, compared, banks };
     let dates = source.items.iter().filter(|item| !item.is_outside).filter_map(|item| item.date);
     let (mut books, period) = fetch.books(source.period(dates)).await?;
     // A list of another year has nothing in common with the journal either.
     source.is_about_other_banks &= !period.dates.is_empty();
     books.names = names;
-    parties::complete(client, request.journal, &source.items, &mut books.items).await?;
     resolve_banks(&mut source, &mut books);
     posts::merge(&source.items, &mut books.items);
     let mut comparison = compare(&source, &books);
     if comparison.differences.iter().any(|difference| difference.kind == Kind::MissingInJournal) {
-        let mut nearby = fetch.nearby(&books).await?;
-        parties::complete(client, request.journal, &source.items, &mut nearby).await?;
+        let nearby = fetch.nearby(&books).await?;
         books.items.extend(nearby);
         resolve_banks(&mut source, &mut books);
         comparison = compare(&source, &books);
     }
-    let first_unread_hold = first_unread_hold(books.items.iter().filter_map(|item| item.posting.as_deref()));
+    let is_unread = |item: &&Item| item.posting().is_some_and(|posting| posting.hold_unread);
+    let first_unread_hold = books.items.iter().find(is_unread).map(|item| item.at);
     Ok(report(&Reconciled { comparison, period, first_unread_hold }))
 }
 
@@ -168,33 +177,34 @@ async fn names(client: &Client, journal: &v1::Journal, request: Request<'_>) -> 
 
 /// Gives each item the bank on its other side. In a journal that declares no accounts, only the postings tell which there are.
 fn resolve_banks(source: &mut Source, books: &mut Books) {
+    let mut numbers = HashMap::<String, Option<NonZeroU32>>::from([(String::new(), None)]);
+    let mut number = |bank: &str| {
+        numbers.get(bank).copied().unwrap_or_else(|| {
+            let next = u32::try_from(numbers.len()).ok().and_then(NonZeroU32::new);
+            numbers.insert(bank.to_owned(), next);
+            next
+        })
+    };
     for item in &mut books.items {
-        if let Some(line) = &item.posting {
-            books.names.add(&line.counterparty, "");
-            item.other_bank = books.names.owner(&line.counterparty).to_owned();
+        if let Some(posting) = item.posting() {
+            books.names.add(posting.counterparty, "");
+            item.other_bank = number(books.names.owner(posting.counterparty));
         }
     }
     for item in &mut source.items {
-        item.other_bank = facts::other_bank(item, &books.names).unwrap_or_default().to_owned();
+        item.other_bank = facts::other_bank(item, &source.labels, &books.names).and_then(&mut number);
     }
 }
 
-fn item_of(line: v1::StatementLine, currency: CurrencySpec) -> Result<Item, Failure> {
+fn item_of(line: &v1::StatementLine, currency: CurrencySpec) -> Result<Item, Failure> {
     let direction =
         if line.side() == v1::posting::Side::Debit { Direction::Debit } else { Direction::Credit };
-    let ids = line.references.as_ref();
-    let item = Item {
+    Ok(Item {
         date: BusinessDate::parse(&line.date),
-        references: ids
-            .map(|ids| References::new(&ids.uetr, &ids.transaction_id, &ids.end_to_end_id))
-            .unwrap_or_default(),
-        key: line.key.clone(),
-        place: format!("{}-{}", line.seq, line.posting),
-        balance: Some(minor_units(&line.balance)?),
         is_settlement: line.kind() == v1::entry::Kind::Settlement,
+        details: Details::posted(line, minor_units(&line.balance)?),
         ..Item::new(line.seq, direction, currency, line.amount.into())
-    };
-    Ok(Item { posting: Some(Box::new(line)), ..item })
+    })
 }
 
 /// Lets the request overrule the file.
@@ -224,6 +234,8 @@ struct Fetch<'a> {
     today: Option<BusinessDate>,
     /// The currencies that are compared. None: all.
     compared: Option<Vec<[u8; 3]>>,
+    /// The journal's banks, once they are needed. None: the file names no bank, so no counterparty is compared.
+    banks: Option<OnceCell<Banks>>,
 }
 
 impl Fetch<'_> {
@@ -235,30 +247,57 @@ impl Fetch<'_> {
         let (from_date, to_date) =
             dates.map(|(from, to)| (from.to_string(), to.to_string())).unwrap_or_default();
         let (journal, account) = (self.request.journal.to_owned(), self.request.account.to_owned());
-        let mut request = v1::GetStatementRequest { journal, account, ..Default::default() };
+        let mut request =
+            v1::GetStatementRequest { journal, account, page_size: PAGE_LINES, ..Default::default() };
         let is_future = dates.zip(self.today).is_some_and(|((from, _), today)| from > today);
         if !is_future {
             (request.from_date, request.to_date) = (from_date.clone(), to_date.clone());
         }
-        let mut statement = self.client.statement(&request, self.waiting).await?;
+        let mut page = self.client.statement_page(&request, self.waiting).await?;
+        let (mut period, mut books) = (page.period.take().unwrap_or_default(), Books::default());
+        loop {
+            if !is_future {
+                self.add_items(page.lines, &mut books.items).await?;
+            }
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            request.page_token = page.next_page_token;
+            page = self.client.statement_page(&request, self.waiting).await?;
+        }
         // Dates that have not begun have no postings, and open with today's balances.
         if is_future {
-            statement.period = v1::Period { from_date, to_date, dates: Vec::new(), ..statement.period };
-            statement.lines.clear();
-            statement.balances.iter_mut().for_each(|row| row.opening.clone_from(&row.closing));
+            period = v1::Period { from_date, to_date, dates: Vec::new(), ..period };
         }
-        let period = statement.period;
         let answered = BusinessDate::parse(&period.from_date).zip(BusinessDate::parse(&period.to_date));
-        let mut books = Books { period: dates.or(answered), ..Books::default() };
-        for row in &statement.balances {
-            books.opening.insert(self.currency(&row.currency)?.code, minor_units(&row.opening)?);
-        }
-        for line in statement.lines {
-            let currency = self.currency(&line.currency)?;
-            let is_outside = self.compared.as_ref().is_some_and(|codes| !codes.contains(&currency.code));
-            books.items.push(Item { is_outside, ..item_of(line, currency)? });
+        books.period = dates.or(answered);
+        for row in &page.closing {
+            let opening = if is_future { &row.closing } else { &row.opening };
+            books.opening.insert(self.currency(&row.currency)?.code, minor_units(opening)?);
         }
         Ok((books, period))
+    }
+
+    /// Adds the lines of a page, with the counterparties that a statement leaves out for entries with fees.
+    async fn add_items(
+        &self,
+        mut lines: Vec<v1::StatementLine>,
+        items: &mut Vec<Item>,
+    ) -> Result<(), Failure> {
+        if let Some(banks) = self.banks.as_ref().filter(|_| lines.iter().any(is_missing)) {
+            let read = async || {
+                let accounts = self.client.accounts(self.request.journal, None).await?;
+                Ok::<_, Failure>(Banks::new(&accounts, house_name(&accounts)))
+            };
+            let banks = banks.get_or_try_init(read).await?;
+            counterparties::complete(self.client, self.request.journal, banks, &mut lines).await?;
+        }
+        for line in lines {
+            let currency = self.currency(&line.currency)?;
+            let is_outside = self.compared.as_ref().is_some_and(|codes| !codes.contains(&currency.code));
+            items.push(Item { is_outside, ..item_of(&line, currency)? });
+        }
+        Ok(())
     }
 
     fn currency(&self, code: &str) -> Result<CurrencySpec, Failure> {

@@ -11,13 +11,17 @@
 //! which a posting is booked. `side` is `DEBIT` or `CREDIT`, `amount` is positive, and `balance` (credits - debits) may be negative.
 
 pub(crate) mod files;
+mod pages;
+
+use std::collections::BTreeSet;
+use std::io::Write;
 
 use tercet_interbank::derived_id;
 use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::camt::Account;
 use tercet_iso20022::write::camt053::{self, Balance};
 use tercet_iso20022::write::xml::Heading;
-use tercet_proto::client::{Client, ClientError, Progress, Statement};
+use tercet_proto::client::{Client, Progress, Statement};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
@@ -26,38 +30,99 @@ use tercet_proto::v1::Consistency;
 
 use self::files::StatementCsv;
 pub use self::files::{Section, clearing_house};
+use self::pages::Reader;
 use crate::amounts::{digits_of, minor_units};
-use crate::counterparties::{self, banks_with_fees, is_missing};
 use crate::failure::{Failure, FailureKind};
 
+/// The lines of a page, where not all of them are held at once. Each takes about 1 KiB.
+pub(crate) const PAGE_LINES: u32 = 16_000;
+
+/// Which lines of a statement are held in memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keep {
+    /// Every line.
+    All,
+    /// Those of one page. [`Loaded::write_camt`] reads the others again.
+    FirstPage,
+}
+
 /// A statement with a balance for each currency, and every counterparty that its entries tell.
-pub struct Loaded {
-    /// The period, the balances and the lines.
+pub struct Loaded<'a> {
+    /// The period, the balances and the lines that are kept.
     pub statement: Statement,
     /// The journal that it is of.
     pub journal: v1::Journal,
+    /// The seq of the first POST that lacks the references of its hold.
+    pub first_unread_hold: Option<u64>,
+    last_seq: u64,
     has_added_counterparties: bool,
+    reader: Reader<'a>,
+    /// The token of the first page that is not kept. Empty: there is none.
+    rest_token: String,
+    /// The currencies of the lines that are not kept.
+    rest_currencies: BTreeSet<String>,
 }
 
-/// Reads a statement. `waiting` is called while a node builds a day file.
+/// Why a camt.053 was not written to its end.
+#[derive(Debug, thiserror::Error)]
+pub enum CamtError {
+    /// A page cannot be read again.
+    #[error("{0}")]
+    Cluster(Failure),
+    /// A value has no form in the schema, or the output has failed.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+}
+
+/// Reads a statement to its end. All pages show the journal as of one seq. `waiting` is called while a node builds a day file.
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached; the journal has no such account or currency.
-pub async fn load(
-    client: &Client,
+pub async fn load<'a>(
+    client: &'a Client,
     request: &v1::GetStatementRequest,
-    waiting: Progress<'_>,
-) -> Result<Loaded, Failure> {
-    let mut statement = fetch(client, request.clone(), waiting).await?;
-    let journal = client.get_journal(&request.journal, Consistency::Linearizable).await?;
-    if statement.balances.is_empty() {
-        statement.balances = zero_balances(client, &journal, request).await?;
+    keep: Keep,
+    waiting: Progress<'a>,
+) -> Result<Loaded<'a>, Failure> {
+    let is_unpaged = keep == Keep::FirstPage && request.page_size == 0;
+    let page_size = if is_unpaged { PAGE_LINES } else { request.page_size };
+    let reader = Reader::new(client, v1::GetStatementRequest { page_size, ..request.clone() }, waiting);
+    let mut page = reader.page("").await?;
+    let mut has_added_counterparties = reader.add_counterparties(&mut page.lines).await?;
+    let last_seq_of = |lines: &[v1::StatementLine]| lines.iter().map(|line| line.seq).max().unwrap_or(0);
+    let (mut last_seq, mut unread) = (last_seq_of(&page.lines), first_unread_hold(&page.lines));
+    let (period, mut lines) = (page.period.take().unwrap_or_default(), std::mem::take(&mut page.lines));
+    let rest_token = if keep == Keep::All { String::new() } else { page.next_page_token.clone() };
+    let mut rest_currencies = BTreeSet::new();
+    while !page.next_page_token.is_empty() {
+        page = reader.page(&page.next_page_token).await?;
+        let mut further = std::mem::take(&mut page.lines);
+        // Of lines that are not kept, it only matters whether any gets a counterparty.
+        if keep == Keep::All || !has_added_counterparties {
+            has_added_counterparties |= reader.add_counterparties(&mut further).await?;
+        }
+        (last_seq, unread) = (last_seq.max(last_seq_of(&further)), unread.or(first_unread_hold(&further)));
+        match keep {
+            Keep::All => lines.extend(further),
+            Keep::FirstPage => rest_currencies.extend(further.into_iter().map(|line| line.currency)),
+        }
     }
-    let has_added_counterparties = add_counterparties(client, &journal.name, &mut statement.lines).await?;
-    Ok(Loaded { statement, journal, has_added_counterparties })
+    let journal = client.get_journal(&request.journal, Consistency::Linearizable).await?;
+    let balances =
+        if page.closing.is_empty() { zero_balances(client, &journal, request).await? } else { page.closing };
+    Ok(Loaded {
+        statement: Statement { period, balances, lines },
+        journal,
+        first_unread_hold: unread,
+        last_seq,
+        has_added_counterparties,
+        reader,
+        rest_token,
+        rest_currencies,
+    })
 }
 
-impl Loaded {
+impl Loaded<'_> {
     /// One for each currency.
     pub fn sections(&self) -> Result<Vec<Section<'_>>, Failure> {
         self.statement
@@ -70,19 +135,62 @@ impl Loaded {
     /// The id of its camt.053. Equal statements have the same id.
     #[must_use]
     pub fn message_id(&self, request: &v1::GetStatementRequest) -> String {
-        let Statement { period, lines, .. } = &self.statement;
-        let last_seq = lines.iter().map(|line| line.seq).max().unwrap_or(0).to_string();
+        let (period, last_seq) = (&self.statement.period, self.last_seq.to_string());
         let chain = tercet_proto::canonical::sha256(&self.journal.creation_record);
         let mut parts = vec![chain.as_slice()];
         let texts = [&request.account, &request.currency, &period.from_date, &period.to_date, &last_seq];
         parts.extend(texts.map(String::as_bytes));
-        if first_unread_hold(lines).is_some() {
+        if self.first_unread_hold.is_some() {
             parts.push(b"without the references of some holds");
         }
         if self.has_added_counterparties {
             parts.push(b"with the counterparties of entries with fees");
         }
         derived_id(&parts)
+    }
+
+    /// Writes the camt.053. The pages that are not kept are read once for each of their currencies.
+    ///
+    /// # Errors
+    /// See [`CamtError`]. The output then lacks its closing tags, so no reader takes it for a statement.
+    pub async fn write_camt(
+        &self,
+        mut out: &mut dyn Write,
+        sections: &[Section<'_>],
+        heading: &Heading<'_>,
+    ) -> Result<(), CamtError> {
+        let mut has_unread_hold = first_unread_hold(&self.statement.lines).is_some();
+        camt053::begin(&mut out, heading)?;
+        for section in sections {
+            let currency = section.account.currency;
+            let mut stmt = section.begin_stmt(&mut out, heading)?;
+            lines_of(&self.statement, section).try_for_each(|line| stmt.line(&mut out, line))?;
+            let mut token =
+                if self.rest_currencies.contains(currency) { self.rest_token.clone() } else { String::new() };
+            while !token.is_empty() {
+                let page = self.page_in(currency, &token).await.map_err(CamtError::Cluster)?;
+                has_unread_hold |= first_unread_hold(&page.lines).is_some();
+                page.lines.iter().try_for_each(|line| stmt.line(&mut out, line))?;
+                token = page.next_page_token;
+            }
+            stmt.end(&mut out)?;
+        }
+        // The message's id and the exit code say whether references are missing.
+        if has_unread_hold != self.first_unread_hold.is_some() {
+            let why = "a store with offloaded holds has gone or come back while the statement was read: run this again";
+            return Err(CamtError::Cluster(Failure::failed(why)));
+        }
+        Ok(camt053::end(&mut out, heading)?)
+    }
+
+    /// A page with only the lines of one currency.
+    async fn page_in(&self, currency: &str, token: &str) -> Result<v1::GetStatementResponse, Failure> {
+        let mut page = self.reader.page(token).await?;
+        page.lines.retain(|line| line.currency == currency);
+        if self.has_added_counterparties {
+            self.reader.add_counterparties(&mut page.lines).await?;
+        }
+        Ok(page)
     }
 }
 
@@ -94,38 +202,6 @@ pub fn first_unread_hold<'a>(lines: impl IntoIterator<Item = &'a v1::StatementLi
 /// The refusal of an account that is neither declared nor has a posting, so that its name may be misspelt.
 pub(crate) fn never_posted(account: &str) -> Failure {
     Failure::new(FailureKind::Refused, format!("nothing was ever posted to an account {}", quote(account)))
-}
-
-/// Names the payer or payee of the lines whose entries have a fee. Returns whether any line has changed.
-async fn add_counterparties(
-    client: &Client,
-    journal: &str,
-    lines: &mut [v1::StatementLine],
-) -> Result<bool, ClientError> {
-    let incomplete = Vec::from_iter(lines.iter_mut().filter(|line| is_missing(line)));
-    let count = incomplete.len();
-    if count > 0
-        && let Some(banks) = banks_with_fees(client, journal).await?
-    {
-        counterparties::complete(client, journal, &banks, incomplete).await?;
-    }
-    Ok(lines.iter().filter(|line| is_missing(line)).count() < count)
-}
-
-/// All pages of a statement. They show the journal as of one seq.
-async fn fetch(
-    client: &Client,
-    mut request: v1::GetStatementRequest,
-    progress: Progress<'_>,
-) -> Result<Statement, ClientError> {
-    let mut page = client.statement_page(&request, progress).await?;
-    let (period, mut lines) = (page.period.unwrap_or_default(), page.lines);
-    while !page.next_page_token.is_empty() {
-        request.page_token = page.next_page_token;
-        page = client.statement_page(&request, progress).await?;
-        lines.extend(page.lines);
-    }
-    Ok(Statement { period, balances: page.closing, lines })
 }
 
 /// The balances of an account without a balance or a movement. They must not hide a misspelt name or currency.
@@ -197,21 +273,4 @@ pub fn csv(statement: &Statement, sections: &[Section<'_>]) -> Result<Vec<u8>, W
         csv.closing(section)?;
     }
     Ok(csv.finish()?)
-}
-
-/// The bytes of the camt.053.
-pub fn camt(
-    statement: &Statement,
-    sections: &[Section<'_>],
-    heading: &Heading<'_>,
-) -> Result<Vec<u8>, WriteError> {
-    let mut out = Vec::new();
-    camt053::begin(&mut out, heading)?;
-    for section in sections {
-        let mut stmt = section.begin_stmt(&mut out, heading)?;
-        lines_of(statement, section).try_for_each(|line| stmt.line(&mut out, line))?;
-        stmt.end(&mut out)?;
-    }
-    camt053::end(&mut out, heading)?;
-    Ok(out)
 }

@@ -11,6 +11,7 @@ pub(crate) mod drills;
 pub mod exit;
 pub(crate) mod frozen;
 pub(crate) mod incomplete;
+pub(crate) mod interrupt;
 pub(crate) mod key_args;
 pub(crate) mod listing;
 pub(crate) mod machine;

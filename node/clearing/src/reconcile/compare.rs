@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use tercet_iso20022::message::Direction;
 use tercet_proto::canonical::BusinessDate;
 
+use super::details::{References, Texts};
 use super::facts::{Finding, Values, findings};
 use super::item::Kind;
 use super::item::{Claim, Edge, Item, Mismatch, Source, StatedBalance};
@@ -89,18 +91,42 @@ impl Comparison<'_> {
 }
 
 /// What two items share if one repeats the other. Without a UETR, a reference may come again on another date.
-fn identity(item: &Item) -> Option<impl std::hash::Hash + Eq> {
-    let (ids, is_bare) = (&item.references, item.references.strongest().is_none());
-    let own = is_bare.then_some((&item.key, &item.place));
-    let date = item.date.filter(|_| ids.uetr.is_empty());
-    let is_named = !is_bare || !item.key.is_empty() || !item.place.is_empty();
-    is_named.then_some((item.direction, item.currency.code, item.amount, ids, own, date))
+#[derive(PartialEq, Eq, Hash)]
+struct Identity<'a> {
+    money: (Direction, [u8; 3], i128),
+    references: References<'a>,
+    key_and_place: Option<[&'a str; 2]>,
+    date: Option<BusinessDate>,
+}
+
+fn identity(item: &Item) -> Option<Identity<'_>> {
+    let Texts { references, key, place, .. } = item.texts();
+    let is_bare = references.strongest().is_none();
+    (!is_bare || !key.is_empty() || !place.is_empty()).then_some(Identity {
+        money: (item.direction, item.currency.code, item.amount),
+        references,
+        key_and_place: is_bare.then_some([key, place]),
+        date: item.date.filter(|_| references.uetr.is_empty()),
+    })
+}
+
+/// The identities that both a paired item and one that is left over have. Usually few are left over.
+fn repeated<'a>(
+    paired: impl Iterator<Item = &'a Item>,
+    left_over: impl Iterator<Item = &'a Item>,
+) -> HashSet<Identity<'a>> {
+    let wanted: HashSet<_> = left_over.filter_map(identity).collect();
+    paired
+        .take_while(|_| !wanted.is_empty())
+        .filter_map(identity)
+        .filter(|one| wanted.contains(one))
+        .collect()
 }
 
 /// How two counterparts differ.
 fn kinds(file: &Item, journal: &Item) -> impl Iterator<Item = Kind> {
-    let (own, other) = (&file.references, &journal.references);
-    let shared = [(&own.uetr, &other.uetr), (&own.transaction_id, &other.transaction_id)];
+    let (own, other) = (file.texts().references, journal.texts().references);
+    let shared = [(own.uetr, other.uetr), (own.transaction_id, other.transaction_id)];
     let strongest = shared.into_iter().find(|(own, other)| !own.is_empty() && !other.is_empty());
     [
         (Kind::Amount, (file.currency, file.amount) != (journal.currency, journal.amount)),
@@ -122,7 +148,8 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
     // For each item of the file, whether it is compared and agrees.
     let mut agrees = vec![false; source.items.len()];
 
-    let mut seen: HashSet<_> = paired().filter_map(|(item, _)| identity(item)).collect();
+    let left_over = each().filter(|(item, other)| other.is_none() && !item.is_outside).map(|(item, _)| item);
+    let mut seen = repeated(paired().map(|(item, _)| item), left_over);
     for ((item, other), agrees) in each().zip(&mut agrees) {
         match other {
             _ if item.is_outside && other.is_none_or(|other| other.is_outside) => {
@@ -133,7 +160,7 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
                 result
                     .differences
                     .extend(kinds(item, other).map(|kind| difference(kind, Some(item), Some(other))));
-                for finding in findings(item, other, &books.names, source.has_own_ids) {
+                for finding in findings(source, item, other, &books.names) {
                     match finding {
                         Finding::Differs(kind, values) => result.differences.push(Difference {
                             values: Some(values),
@@ -168,12 +195,14 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
         Claim::Notification => !is_notice,
         Claim::Part => false,
     };
-    let mut seen: HashSet<_> = paired().filter_map(|(_, item)| identity(item)).collect();
-    for (item, _) in books.items.iter().zip(&pairs.is_paired).filter(|(_, is_paired)| !**is_paired) {
-        if !is_within(item, period) {
-            continue;
-        }
-        if item.is_outside || !is_claimed(item) {
+    let left_over = || {
+        let unpaired = books.items.iter().zip(&pairs.is_paired).filter(|(_, is_paired)| !**is_paired);
+        unpaired.map(|(item, _)| item).filter(|item| is_within(item, period))
+    };
+    let is_missed = |item: &&Item| !item.is_outside && is_claimed(item);
+    let mut seen = repeated(paired().map(|(_, item)| item), left_over().filter(is_missed));
+    for item in left_over() {
+        if !is_missed(&item) {
             result.left_out_of_journal += 1;
             continue;
         }
@@ -188,7 +217,7 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
     // Any other difference may have moved all running balances behind it.
     if result.count() == 0 {
         let differs =
-            |(item, other): &(&Item, &Item)| item.balance.is_some() && item.balance != other.balance;
+            |(item, other): &(&Item, &Item)| item.balance().is_some_and(|own| Some(own) != other.balance());
         let wrong = paired().filter(|(item, _)| !item.is_outside).filter(differs);
         result
             .differences
@@ -291,10 +320,9 @@ fn balances(source: &Source, books: &Books, has_differences: bool) -> Vec<Compar
 
 #[cfg(test)]
 mod tests {
-    use tercet_iso20022::message::Direction;
     use tercet_proto::canonical::CurrencySpec;
 
-    use super::super::item::References;
+    use super::super::details::{Details, Labels};
     use super::*;
 
     const CNY: CurrencySpec = CurrencySpec { code: *b"CNY", digits: 2 };
@@ -310,10 +338,12 @@ mod tests {
             let words: Vec<&str> = text.split_whitespace().collect();
             let (amount, ids): (i128, Vec<&str>) = (words[0].parse().unwrap(), words[2].split('/').collect());
             let direction = if amount < 0 { Direction::Debit } else { Direction::Credit };
+            let references = References { uetr: ids[0], transaction_id: ids[1], end_to_end_id: ids[2] };
+            let texts =
+                Texts { references, place: ids.get(3).copied().unwrap_or_default(), ..Texts::default() };
             Item {
                 date: words[1].parse().ok().map(day),
-                references: References::new(ids[0], ids[1], ids[2]),
-                place: ids.get(3).copied().unwrap_or_default().to_owned(),
+                details: Details::stated(texts, None, &[], &mut Labels::default()),
                 is_outside: words.contains(&"~"),
                 is_settlement: words.contains(&"!"),
                 ..Item::new(at, direction, CNY, amount.abs())
@@ -433,7 +463,13 @@ mod tests {
 
     #[test]
     fn a_running_balance_is_listed_if_all_else_agrees() {
-        let with = |balance| vec![Item { balance: Some(balance), ..items("1 5 a//").remove(0) }];
+        let with = |balance| {
+            let item = items("1 5 a//").remove(0);
+            vec![Item {
+                details: Details::stated(item.texts(), Some(balance), &[], &mut Labels::default()),
+                ..item
+            }]
+        };
         let (source, books) =
             (Source { items: with(2), ..Source::default() }, Books { items: with(1), ..Books::default() });
         let result = compare(&source, &books);

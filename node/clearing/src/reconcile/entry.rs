@@ -6,13 +6,14 @@ use tercet_iso20022::message::{Direction, Message, StatedDate, Transaction, mino
 use tercet_iso20022::read::statement::Element;
 use tercet_proto::canonical::CurrencySpec;
 
+use super::details::{Details, References, Texts};
 use super::error::FileError;
 use super::error::at_line;
 use super::facts::NEXT_NAME;
 use super::item::Kind;
 use super::item::money;
 use super::item::{Fact, Field, Role};
-use super::item::{Item, Mismatch, References, Source, signed};
+use super::item::{Item, Mismatch, Source, signed};
 use super::unchecked::Reason;
 
 pub(super) const NO_ZONE: &str = "a time with an offset is an instant, whose date depends on the place: pass the journal's, as in --time-zone Asia/Shanghai";
@@ -130,15 +131,14 @@ pub(super) fn add(
             continue;
         }
         let detail = details.get(at).filter(|_| details.len() == transactions.len());
+        let mut facts = shared.clone();
+        facts.extend(detail.into_iter().flat_map(|detail| take_detail(message, detail)));
+        let references =
+            References { uetr: one.uetr, transaction_id: one.tx_id, end_to_end_id: one.end_to_end_id };
+        let texts = Texts { references, place: one.servicer_reference, ..Texts::default() };
         source.items.push(Item {
             date: one.date,
-            references: References::new(one.uetr, one.tx_id, one.end_to_end_id),
-            place: one.servicer_reference.to_owned(),
-            facts: shared
-                .iter()
-                .cloned()
-                .chain(detail.into_iter().flat_map(|detail| take_detail(message, detail)))
-                .collect(),
+            details: Details::stated(texts, None, &facts, &mut source.labels),
             has_roles: true,
             ..Item::new(one.line.into(), direction, amount.currency, amount.minor_units.into())
         });

@@ -3,25 +3,21 @@
 //! Invariant: each fact agrees, is a difference, or is said not to be compared. What a bank may rightly state otherwise is no difference.
 
 use tercet_iso20022::message::Direction;
-use tercet_iso20022::write::camt::{is_reversal, settlement_note};
 use tercet_iso20022::write::xml::date_time;
 use tercet_proto::text::spelling::plain_form;
-use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind as EntryKind;
-use tercet_proto::v1::link::Relation;
 
-use super::item::Item;
-use super::item::Kind;
-use super::item::{Fact, Field, Role};
+use super::details::{Labels, Posting, Texts};
+use super::item::{Fact, Field, Item, Kind, Role, Source};
 use super::names::{Names, Party};
 use super::unchecked::Reason;
 
 /// Stands between several names of one bank. No file's text has it.
 pub(super) const NEXT_NAME: &str = "\0";
 
-impl Fact {
+impl<'a> Fact<&'a str> {
     /// The text, or the first of a bank's names.
-    fn shown(&self) -> &str {
+    fn shown(&self) -> &'a str {
         self.text.split(NEXT_NAME).next().unwrap_or_default()
     }
 
@@ -56,27 +52,29 @@ pub(super) const fn opposite(direction: Direction) -> Direction {
 }
 
 /// The bank on the other side of a file's item, if the journal knows it.
-pub(super) fn other_bank<'a>(item: &Item, names: &'a Names) -> Option<&'a str> {
+pub(super) fn other_bank<'a>(item: &Item, labels: &Labels, names: &'a Names) -> Option<&'a str> {
     let side = opposite(item.direction);
-    let facts = |role| item.facts.iter().filter(move |fact| fact.field == Field::Bank(role));
+    let facts = |role| item.details.facts(labels).filter(move |fact| fact.field == Field::Bank(role));
     let texts =
         facts(Role::Agent(side)).chain(facts(Role::Party(side))).flat_map(|fact| fact.text.split(NEXT_NAME));
     texts.filter_map(|name| names.bank(name)).find(|bank| *bank != names.house)
 }
 
-/// `has_own_ids`: the file's ids may be those of the bank's own books, where another reference tells the payment.
+/// `file` is an item of `source`.
 pub(super) fn findings<'a>(
+    source: &'a Source,
     file: &'a Item,
     journal: &'a Item,
     names: &'a Names,
-    has_own_ids: bool,
 ) -> Vec<Finding<'a>> {
-    let is_reversal = journal.posting.as_ref().is_some_and(|line| line.kind() == EntryKind::Reversal);
-    let mut found = references(file, journal, has_own_ids || is_reversal);
-    let Some(line) = &journal.posting else { return found };
+    let posting = journal.posting();
+    let is_reversal = posting.is_some_and(|posting| posting.kind == EntryKind::Reversal);
+    let mut found = references(file.texts(), journal.texts(), source.has_own_ids || is_reversal);
+    let Some(posting) = posting else { return found };
+    let facts = Vec::from_iter(source.facts(file));
     let sides = |own| {
-        let mut found = banks(file, own, &names.own, names);
-        found.extend(banks(file, opposite(own), &line.counterparty, names));
+        let mut found = banks(&facts, own, &names.own, names);
+        found.extend(banks(&facts, opposite(own), posting.counterparty, names));
         found
     };
     let agrees = |found: &Vec<Finding<'_>>| !found.iter().any(|one| matches!(one, Finding::Differs(..)));
@@ -85,7 +83,7 @@ pub(super) fn findings<'a>(
     let turned =
         (is_reversal && file.has_roles && !agrees(&straight)).then(|| sides(opposite(file.direction)));
     found.extend(turned.filter(agrees).unwrap_or(straight));
-    found.extend(file.facts.iter().filter_map(|fact| other(fact, line, names)));
+    found.extend(facts.iter().filter_map(|fact| other(*fact, journal, &posting, names)));
     found
 }
 
@@ -95,16 +93,16 @@ fn is_alike(one: &str, other: &str) -> bool {
 }
 
 /// The strongest reference that both have must agree exactly; [`super::compare`] sees to that. These are the others.
-fn references<'a>(file: &'a Item, journal: &'a Item, has_own_id: bool) -> Vec<Finding<'a>> {
-    let (own, other) = (&file.references, &journal.references);
+fn references<'a>(file: Texts<'a>, journal: Texts<'a>, has_own_id: bool) -> Vec<Finding<'a>> {
+    let (own, other) = (file.references, journal.references);
     let (mut found, mut is_settled, mut differs) = (Vec::new(), false, false);
     for (name, file, theirs, may_be_own) in [
-        ("UETR", &own.uetr, &other.uetr, false),
-        ("TxId", &own.transaction_id, &other.transaction_id, has_own_id),
-        ("EndToEndId", &own.end_to_end_id, &other.end_to_end_id, false),
+        ("UETR", own.uetr, other.uetr, false),
+        ("TxId", own.transaction_id, other.transaction_id, has_own_id),
+        ("EndToEndId", own.end_to_end_id, other.end_to_end_id, false),
     ] {
         if file.is_empty() || theirs.is_empty() {
-            let is_lost = !file.is_empty() && *file != journal.key;
+            let is_lost = !file.is_empty() && file != journal.key;
             found.extend(is_lost.then_some(Finding::Unchecked(Reason::NotInJournal, name, file)));
         } else if !is_settled {
             (is_settled, differs) = (true, file != theirs);
@@ -120,18 +118,18 @@ fn references<'a>(file: &'a Item, journal: &'a Item, has_own_id: bool) -> Vec<Fi
 }
 
 /// Compares the banks of the debited or the credited side with the journal's account on it.
-fn banks<'a>(file: &'a Item, side: Direction, account: &'a str, names: &Names) -> Vec<Finding<'a>> {
-    let of = |role| file.facts.iter().filter(move |fact| fact.field == Field::Bank(role));
-    let unchecked = |reason, fact: &'a Fact| Finding::Unchecked(reason, fact.name, fact.shown());
+fn banks<'a>(facts: &[Fact<&'a str>], side: Direction, account: &'a str, names: &Names) -> Vec<Finding<'a>> {
+    let of = |role| facts.iter().copied().filter(move |fact| fact.field == Field::Bank(role));
+    let unchecked = |reason, fact: Fact<&'a str>| Finding::Unchecked(reason, fact.name, fact.shown());
     let stated = || of(Role::Agent(side)).chain(of(Role::Party(side)));
     if account.is_empty() {
         return stated().map(|fact| unchecked(Reason::NotInJournal, fact)).collect();
     }
-    let party = |fact: &Fact| fact.party(names, account);
+    let party = |fact: Fact<&str>| fact.party(names, account);
     // One bank of the chain is the journal's, or may be it.
     let mut is_settled = stated().chain(of(Role::Intermediary)).any(|fact| party(fact) == Party::Same)
         || of(Role::Agent(side)).chain(of(Role::Intermediary)).any(|fact| party(fact) == Party::Unknown);
-    let finding = |fact: &'a Fact| match party(fact) {
+    let finding = |fact: Fact<&'a str>| match party(fact) {
         Party::Same => None,
         Party::House if fact.field == Field::Bank(Role::Agent(side)) => None,
         Party::Unknown => Some(unchecked(Reason::UnknownBank, fact)),
@@ -144,25 +142,26 @@ fn banks<'a>(file: &'a Item, side: Direction, account: &'a str, names: &Names) -
     stated().filter_map(finding).collect()
 }
 
-fn other<'a>(fact: &'a Fact, line: &'a v1::StatementLine, names: &Names) -> Option<Finding<'a>> {
-    let (name, text) = (fact.name, fact.text.as_str());
+fn other<'a>(
+    fact: Fact<&'a str>,
+    journal: &Item,
+    posting: &Posting<'_>,
+    names: &Names,
+) -> Option<Finding<'a>> {
+    let Fact { name, text, .. } = fact;
     let unchecked = |reason| Some(Finding::Unchecked(reason, name, fact.shown()));
-    let none = v1::References::default();
-    let ids = line.references.as_ref().unwrap_or(&none);
     let is_text = |theirs: &str| plain_form(theirs).trim() == plain_form(text).trim();
     let theirs = match fact.field {
         Field::Bank(Role::Intermediary) => {
-            let is_named =
-                |account: &String| matches!(fact.party(names, account), Party::Same | Party::House);
+            let is_named = |account: &str| matches!(fact.party(names, account), Party::Same | Party::House);
             return unchecked(Reason::FurtherBank)
-                .filter(|_| ![&names.own, &line.counterparty].into_iter().any(is_named));
+                .filter(|_| ![&names.own, posting.counterparty].into_iter().any(is_named));
         }
         Field::Bank(_) => return None,
         Field::Reversal => {
-            let is_reversal = is_reversal(line);
             // Banks do not agree on whether a return is a reversal.
-            let is_return = line.link.as_ref().is_some_and(|link| link.relation() == Relation::Returns);
-            let values = Values { name, file: text, journal: line.kind().as_str_name() };
+            let Posting { is_reversal, is_return, .. } = *posting;
+            let values = Values { name, file: text, journal: posting.kind.as_str_name() };
             return match text {
                 "true" | "1" => (!is_reversal).then_some(Finding::Differs(Kind::Reversal, values)),
                 "false" | "0" => {
@@ -172,22 +171,24 @@ fn other<'a>(fact: &'a Fact, line: &'a v1::StatementLine, names: &Names) -> Opti
             };
         }
         Field::Reference => {
-            let all = [&ids.transaction_id, &ids.end_to_end_id, &ids.uetr, &ids.instruction_id, &line.key];
-            return unchecked(Reason::OwnValue).filter(|_| !all.into_iter().any(|id| is_text(id)));
+            let Texts { references, key, .. } = journal.texts();
+            let all =
+                [posting.transaction_id, posting.end_to_end_id, references.uetr, posting.instruction_id, key];
+            return unchecked(Reason::OwnValue).filter(|_| !all.into_iter().any(is_text));
         }
-        Field::Date if text == line.business_date => return None,
-        Field::Date => line.date.clone(),
-        Field::MessageId => ids.message_id.clone(),
-        Field::InstructionId => ids.instruction_id.clone(),
+        Field::Date if posting.business_date.is_some_and(|date| text == date.to_string()) => return None,
+        Field::Date => journal.date.map(|date| date.to_string()).unwrap_or_default(),
+        Field::MessageId => posting.message_id.to_owned(),
+        Field::InstructionId => posting.instruction_id.to_owned(),
         // A bank's own books may have what the sender has written there.
-        Field::ClearingReference if is_text(&ids.clearing_system_reference) => return None,
-        Field::Place => format!("{}-{}", line.seq, line.posting),
-        Field::Key => line.key.clone(),
-        Field::Seq | Field::ClearingReference => line.seq.to_string(),
-        Field::Session => line.session.to_string(),
-        Field::Time => date_time(line.recorded_at_us).unwrap_or_default(),
-        Field::Kind => line.kind().as_str_name().to_owned(),
-        Field::Note => line.settlement.as_ref().map(settlement_note).unwrap_or_default(),
+        Field::ClearingReference if is_text(posting.clearing_system_reference) => return None,
+        Field::Place => journal.texts().place.to_owned(),
+        Field::Key => journal.texts().key.to_owned(),
+        Field::Seq | Field::ClearingReference => journal.at.to_string(),
+        Field::Session => posting.session.to_string(),
+        Field::Time => date_time(posting.recorded_at_us).unwrap_or_default(),
+        Field::Kind => posting.kind.as_str_name().to_owned(),
+        Field::Note => posting.note.to_owned(),
     };
     unchecked(if theirs.is_empty() { Reason::NotInJournal } else { Reason::OwnValue })
         .filter(|_| !is_text(&theirs))

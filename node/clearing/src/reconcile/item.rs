@@ -1,5 +1,6 @@
 //! The two sides of a reconciliation, in one form.
 
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 use serde::Serialize;
@@ -7,14 +8,10 @@ use tercet_iso20022::message::Direction;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::money::format_amount;
 use tercet_proto::text::quote;
-use tercet_proto::text::spelling::plain_form;
-use tercet_proto::v1;
 
+use super::details::{Details, Labels, Posting, Texts};
 use super::names::Names;
 use super::unchecked::{Reason, Unchecked};
-
-/// What a sender writes who has no end-to-end id.
-const NOT_PROVIDED: &str = "NOTPROVIDED";
 
 /// A debit or credit of the account, in the file or in the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,26 +24,14 @@ pub struct Item {
     pub amount: i128,
     /// An entry of a file may have none.
     pub date: Option<BusinessDate>,
-    pub references: References,
-    /// The entry's key, or what a file has that may be it.
-    pub key: String,
-    /// `AcctSvcrRef`. Tercet writes the seq and the posting's place there.
-    pub place: String,
-    /// The running balance. Of files, only Tercet's own CSV has it.
-    pub balance: Option<i128>,
     pub is_settlement: bool,
     /// It lies outside of the dates or currencies that are compared: it may be the counterpart of another, but is not missed.
     pub is_outside: bool,
-    /// A reference of the file that may be any of the journal's, or none.
-    pub other_reference: String,
-    /// The bank on the other side, if it is known.
-    pub other_bank: String,
-    /// What else the file says of it.
-    pub(super) facts: Vec<Fact>,
+    /// The bank on the other side, if it is known. A bank has one number on both sides.
+    pub(super) other_bank: Option<NonZeroU32>,
     /// Its facts name a debtor and a creditor, and not who pays and who is paid. In a return, these differ.
     pub has_roles: bool,
-    /// All that the journal says of it.
-    pub posting: Option<Box<v1::StatementLine>>,
+    pub(super) details: Details,
 }
 
 impl Item {
@@ -66,24 +51,34 @@ impl Item {
             currency,
             amount,
             date: None,
-            references: References::default(),
-            key: String::new(),
-            place: String::new(),
-            balance: None,
             is_settlement: false,
             is_outside: false,
-            other_reference: String::new(),
-            other_bank: String::new(),
-            facts: Vec::new(),
+            other_bank: None,
             has_roles: false,
-            posting: None,
+            details: Details::default(),
         }
+    }
+
+    /// Its references, its key and its place.
+    #[must_use]
+    pub fn texts(&self) -> Texts<'_> {
+        self.details.texts()
+    }
+
+    /// The running balance. Of files, only Tercet's own CSV has it.
+    #[must_use]
+    pub fn balance(&self) -> Option<i128> {
+        self.details.balance()
+    }
+
+    /// What else the journal says of it.
+    pub(super) fn posting(&self) -> Option<Posting<'_>> {
+        self.details.posting()
     }
 
     /// The key of its hold, if it is a POST of the journal.
     pub(super) fn hold_key(&self) -> Option<&str> {
-        let line = self.posting.as_ref().filter(|line| line.kind() == v1::entry::Kind::Post)?;
-        Some(&line.link.as_ref()?.key)
+        self.posting()?.hold_key
     }
 
     /// What it adds to the balance.
@@ -107,34 +102,6 @@ pub struct Mismatch {
     pub found: String,
     /// The indices of an entry's items.
     pub items: Range<usize>,
-}
-
-/// The references that identify a payment, the strongest first. A missing one is empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct References {
-    pub uetr: String,
-    pub transaction_id: String,
-    pub end_to_end_id: String,
-}
-
-impl References {
-    /// Both sides are spelled alike, because the readers of files drop blanks at the ends.
-    pub(super) fn new(uetr: &str, transaction_id: &str, end_to_end_id: &str) -> Self {
-        let plain = |text: &str| plain_form(text.trim()).into_owned();
-        let is_provided = !end_to_end_id.trim().eq_ignore_ascii_case(NOT_PROVIDED);
-        Self {
-            uetr: uetr.to_owned(),
-            transaction_id: plain(transaction_id),
-            end_to_end_id: if is_provided { plain(end_to_end_id) } else { String::new() },
-        }
-    }
-
-    pub(super) fn strongest(&self) -> Option<&str> {
-        [&self.uetr, &self.transaction_id, &self.end_to_end_id]
-            .into_iter()
-            .map(String::as_str)
-            .find(|text| !text.is_empty())
-    }
 }
 
 /// An end of a business date.
@@ -173,6 +140,7 @@ pub(super) enum Claim {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Source {
     pub(super) items: Vec<Item>,
+    pub(super) labels: Labels,
     pub(super) balances: Vec<StatedBalance>,
     pub(super) claim: Claim,
     /// The first and last date, if the file or the user states them.
@@ -193,6 +161,11 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// What else the file says of one of its items.
+    pub(super) fn facts<'a>(&'a self, item: &'a Item) -> impl Iterator<Item = Fact<&'a str>> {
+        item.details.facts(&self.labels)
+    }
+
     /// Says that the file's only account has another name.
     pub(super) fn rename(&mut self, account: &str, names: &Names) {
         self.warnings.push(format!(
@@ -266,12 +239,12 @@ pub enum Kind {
 }
 
 /// Something that a file says of an entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fact {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fact<Text = String> {
     pub(super) field: Field,
     /// Its element or column.
     pub(super) name: &'static str,
-    pub(super) text: String,
+    pub(super) text: Text,
 }
 
 /// What a fact is about.

@@ -17,17 +17,18 @@ fn item_json(item: &Item, kind: Kind, place: &str) -> Value {
     fields[place] = item.at.into();
     fields["currency"] = item.currency.code_text().into();
     fields["date"] = item.date.map(|date| date.to_string()).into();
-    let ids = &item.references;
+    let ids = item.texts().references;
     for (name, text) in
-        [("uetr", &ids.uetr), ("transaction_id", &ids.transaction_id), ("end_to_end_id", &ids.end_to_end_id)]
+        [("uetr", ids.uetr), ("transaction_id", ids.transaction_id), ("end_to_end_id", ids.end_to_end_id)]
     {
-        fields[name] = text.as_str().into();
+        fields[name] = text.into();
     }
     if place == "seq" {
-        fields["key"] = item.key.as_str().into();
+        fields["key"] = item.texts().key.into();
     }
     if kind == Kind::RunningBalance {
-        fields["balance"] = item.balance.map(|balance| decimal(balance, item.currency.digits.into())).into();
+        fields["balance"] =
+            item.balance().map(|balance| decimal(balance, item.currency.digits.into())).into();
     }
     fields
 }

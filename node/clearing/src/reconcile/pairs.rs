@@ -3,8 +3,9 @@
 //! Invariants: an item has at most one counterpart, of the same direction. Of several with one reference, those are paired first that
 //! agree in amount and date, and then in the other bank. The time grows with the number of items, however many share a reference.
 
-use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher, Hash, RandomState};
 
+use super::details::Texts;
 use super::item::Item;
 
 /// What two items must share.
@@ -68,43 +69,42 @@ enum Side {
 impl Link {
     /// The texts to share. None: the item cannot be linked like this.
     fn texts(self, item: &Item, side: Side) -> Option<[&str; 4]> {
-        let ids = &item.references;
+        let Texts { references: ids, key, place, other_reference } = item.texts();
         let is_bare = ids.strongest().is_none();
         let one = |text| (!str::is_empty(text)).then_some([text, "", "", ""]);
         let may_be_post =
-            if side == Side::File { ids.end_to_end_id.is_empty() } else { item.hold_key().is_some() };
+            || if side == Side::File { ids.end_to_end_id.is_empty() } else { item.hold_key().is_some() };
         match self {
-            Self::PostKey | Self::PostPlace | Self::HoldKey | Self::UnnamedPost if !may_be_post => None,
-            Self::PostKey => one(&item.key),
-            Self::PostPlace => one(&item.place),
-            Self::HoldKey if side == Side::File => one(&item.key).or(one(&item.other_reference)),
+            Self::PostKey | Self::PostPlace | Self::HoldKey | Self::UnnamedPost if !may_be_post() => None,
+            Self::PostKey => one(key),
+            Self::PostPlace => one(place),
+            Self::HoldKey if side == Side::File => one(key).or(one(other_reference)),
             Self::HoldKey => one(item.hold_key()?),
             Self::UnnamedPost => {
-                (is_bare && item.other_reference.is_empty() || side == Side::Journal).then_some([""; 4])
+                (is_bare && other_reference.is_empty() || side == Side::Journal).then_some([""; 4])
             }
-            Self::All => Some([&*ids.uetr, &ids.transaction_id, &ids.end_to_end_id, &item.key]),
-            Self::UetrAndTransactionId => one(&ids.uetr).map(|_| [&*ids.uetr, &ids.transaction_id, "", ""]),
-            Self::UetrAndEndToEndId => one(&ids.uetr).map(|_| [&*ids.uetr, &ids.end_to_end_id, "", ""]),
-            Self::Other(_) if side == Side::File => one(&item.other_reference).filter(|_| is_bare),
-            Self::Other(at) => one([&ids.uetr, &ids.transaction_id, &ids.end_to_end_id, &item.key][at]),
-            Self::Uetr => one(&ids.uetr),
-            Self::BothIds => {
-                one(&ids.transaction_id).map(|_| [&*ids.transaction_id, &ids.end_to_end_id, "", ""])
-            }
-            Self::TransactionId => one(&ids.transaction_id),
-            Self::EndToEndId => one(&ids.end_to_end_id),
-            Self::Key => one(&item.key).filter(|_| is_bare || side == Side::File),
-            Self::Place => one(&item.place).filter(|_| is_bare || side == Side::File),
+            Self::All => Some([ids.uetr, ids.transaction_id, ids.end_to_end_id, key]),
+            Self::UetrAndTransactionId => one(ids.uetr).map(|_| [ids.uetr, ids.transaction_id, "", ""]),
+            Self::UetrAndEndToEndId => one(ids.uetr).map(|_| [ids.uetr, ids.end_to_end_id, "", ""]),
+            Self::Other(_) if side == Side::File => one(other_reference).filter(|_| is_bare),
+            Self::Other(at) => one([ids.uetr, ids.transaction_id, ids.end_to_end_id, key][at]),
+            Self::Uetr => one(ids.uetr),
+            Self::BothIds => one(ids.transaction_id).map(|_| [ids.transaction_id, ids.end_to_end_id, "", ""]),
+            Self::TransactionId => one(ids.transaction_id),
+            Self::EndToEndId => one(ids.end_to_end_id),
+            Self::Key => one(key).filter(|_| is_bare || side == Side::File),
+            Self::Place => one(place).filter(|_| is_bare || side == Side::File),
             Self::Nothing => is_bare.then_some([""; 4]),
         }
     }
 
     /// A bit for each stronger reference that the item has. If two items that are left over both have one, it differs.
     fn stronger(self, item: &Item) -> u8 {
-        let uetr = u8::from(!item.references.uetr.is_empty());
+        let ids = item.texts().references;
+        let uetr = u8::from(!ids.uetr.is_empty());
         match self {
             Self::BothIds | Self::TransactionId => uetr,
-            Self::EndToEndId => uetr | u8::from(!item.references.transaction_id.is_empty()) << 1,
+            Self::EndToEndId => uetr | u8::from(!ids.transaction_id.is_empty()) << 1,
             _ => 0,
         }
     }
@@ -148,7 +148,7 @@ impl Pairs {
     }
 
     fn pass(&mut self, file: &[Item], journal: &[Item], link: Link, likeness: Likeness, conflict: Conflict) {
-        let has_bank = |item: &Item| !likeness.bank || !item.other_bank.is_empty();
+        let has_bank = |item: &Item| !likeness.bank || item.other_bank.is_some();
         let is_open = |(item, paired): (&Item, &Option<usize>)| {
             paired.is_none() && has_bank(item) && link.texts(item, Side::File).is_some()
         };
@@ -158,33 +158,95 @@ impl Pairs {
         let stronger = |item| if conflict == Conflict::Allowed { 0 } else { link.stronger(item) };
         let key = |item, side| {
             let texts = link.texts(item, side).filter(|_| has_bank(item))?;
-            let bank = likeness.bank.then_some(&item.other_bank);
+            let bank = likeness.bank.then_some(item.other_bank);
             // References come again on other dates. So an item outside of the period must at least have the amount.
             let amount = likeness.amount.then_some((item.currency.code, item.amount));
             let date = item.date.filter(|_| likeness.date);
             (likeness.amount || !item.is_outside).then_some((item.direction, texts, amount, date, bank))
         };
-        let mut waiting: HashMap<_, VecDeque<usize>> = HashMap::new();
-        for (at, item) in journal.iter().enumerate().filter(|(at, _)| !self.is_paired[*at]) {
-            if let Some(key) = key(item, Side::Journal) {
-                waiting.entry((key, stronger(item), item.is_outside)).or_default().push_back(at);
-            }
-        }
+        let key_at = |at: usize| {
+            let item = &journal[at];
+            Some((key(item, Side::Journal)?, stronger(item), item.is_outside))
+        };
+        let unpaired = (0..journal.len()).filter(|at| !self.is_paired[*at]);
+        let mut waiting = Queues::new(RandomState::new(), unpaired, key_at);
         for is_outside in [false, true] {
             let open = file.iter().zip(&mut self.of_file);
             for (item, paired) in
                 open.filter(|(item, paired)| paired.is_none() && item.is_outside == is_outside)
             {
                 let Some(key) = key(item, Side::File) else { continue };
+                let own_bits = stronger(item);
                 let kinds =
                     [false, true].into_iter().flat_map(|outside| (0..4).map(move |bits| (bits, outside)));
                 *paired = kinds
-                    .filter(|(bits, _)| bits & stronger(item) == 0)
-                    .find_map(|(bits, outside)| waiting.get_mut(&(key, bits, outside))?.pop_front());
+                    .filter(|(bits, _)| bits & own_bits == 0)
+                    .find_map(|(bits, outside)| waiting.pop(&(key, bits, outside)));
                 if let Some(at) = *paired {
                     self.is_paired[at] = true;
                 }
             }
         }
+    }
+}
+
+/// A queue of indices for each key. It holds only the keys' hashes, and asks for the key of an index again before it gives that out.
+struct Queues<Hasher, KeyAt> {
+    hasher: Hasher,
+    key_at: KeyAt,
+    /// By hash, then index.
+    slots: Vec<Slot>,
+}
+
+struct Slot {
+    hash: u64,
+    /// None: it is given out.
+    index: Option<usize>,
+}
+
+impl<Hasher: BuildHasher, Key: Hash + Eq, KeyAt: Fn(usize) -> Option<Key>> Queues<Hasher, KeyAt> {
+    fn new(hasher: Hasher, indices: impl Iterator<Item = usize>, key_at: KeyAt) -> Self {
+        let slot = |index| Some(Slot { hash: hasher.hash_one(key_at(index)?), index: Some(index) });
+        let mut slots = Vec::with_capacity(indices.size_hint().1.unwrap_or(0));
+        slots.extend(indices.filter_map(slot));
+        slots.sort_unstable_by_key(|slot| (slot.hash, slot.index));
+        Self { hasher, key_at, slots }
+    }
+
+    /// Gives out the lowest index with this key.
+    fn pop(&mut self, key: &Key) -> Option<usize> {
+        let hash = self.hasher.hash_one(key);
+        let first = self.slots.partition_point(|slot| (slot.hash, slot.index) <= (hash, None));
+        let mut alike = self.slots[first..].iter().take_while(|slot| slot.hash == hash);
+        let ahead = alike.position(|slot| slot.index.and_then(&self.key_at).as_ref() == Some(key))?;
+        // Other keys with this hash move up, so that the slots stay sorted.
+        self.slots[first..=first + ahead].rotate_right(1);
+        self.slots[first].index.take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::{BuildHasherDefault, Hasher};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Colliding;
+
+    impl Hasher for Colliding {
+        fn write(&mut self, _: &[u8]) {}
+
+        fn finish(&self) -> u64 {
+            0
+        }
+    }
+
+    #[test]
+    fn keys_with_one_hash_keep_their_own_queues() {
+        let keys = [Some('a'), Some('b'), None, Some('a'), Some('b')];
+        let mut queues = Queues::new(BuildHasherDefault::<Colliding>::new(), 0..keys.len(), |at| keys[at]);
+        let given = ['b', 'c', 'b', 'b', 'a', 'a', 'a'].map(|key| queues.pop(&key));
+        assert_eq!(given, [Some(1), None, Some(4), None, Some(0), Some(3), None]);
     }
 }

@@ -10,10 +10,11 @@ use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::text::quote;
 
 use super::columns::*;
+use super::details::{Details, References, Texts};
 use super::error::FileError;
 use super::error::{at_line, unreadable};
 use super::facts::opposite;
-use super::item::{Claim, Edge, Item, References, Source, StatedBalance, widened};
+use super::item::{Claim, Edge, Item, Source, StatedBalance, widened};
 use super::item::{Fact, Field, Role};
 use super::names::Names;
 use super::totals;
@@ -184,14 +185,21 @@ impl Reading<'_> {
             return Ok(());
         }
         let balance = if is_statement(self.table) { amount(BALANCE)? } else { None };
+        let texts = Texts {
+            references: References {
+                uetr: row.text(UETR),
+                transaction_id: row.text(ID),
+                end_to_end_id: row.text(END_TO_END_ID),
+            },
+            key: row.text(if self.table.has(KEY) { KEY } else { ID }),
+            place: "",
+            other_reference: row.text(REFERENCE),
+        };
         for direction in directions {
+            let facts = facts(row, direction, self.has_banks);
             let item = Item {
                 date: Some(date),
-                references: References::new(row.text(UETR), row.text(ID), row.text(END_TO_END_ID)),
-                key: row.text(if self.table.has(KEY) { KEY } else { ID }).to_owned(),
-                other_reference: row.text(REFERENCE).to_owned(),
-                balance,
-                facts: facts(row, direction, self.has_banks),
+                details: Details::stated(texts, balance, &facts, &mut self.source.labels),
                 ..Item::new(row.line().into(), direction, currency, size)
             };
             self.name_the_rest(row, &item);
@@ -252,7 +260,7 @@ impl Reading<'_> {
             (MARK, Reason::Unclear, side_in(row, MARK) == Some(item.direction)),
             (ACCOUNT, Reason::NotRead, is_own_account),
             (TYPE, Reason::NotRead, row.text(TYPE).eq_ignore_ascii_case("entry")),
-            (BALANCE, Reason::NotInJournal, item.balance.is_some()),
+            (BALANCE, Reason::NotInJournal, item.balance().is_some()),
             (VALUE_DATE, Reason::NotRead, row.date(VALUE_DATE).is_ok()),
             (DESCRIPTION, Reason::NotInJournal, false),
         ] {

@@ -96,7 +96,7 @@ mod tests {
             source
                 .items
                 .iter()
-                .map(|item| format!("{}:{}", item.references.strongest().unwrap_or(""), item.net())),
+                .map(|item| format!("{}:{}", item.texts().references.strongest().unwrap_or(""), item.net())),
         );
         words.join(" ")
     }

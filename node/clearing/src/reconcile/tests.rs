@@ -6,6 +6,11 @@ use super::*;
 
 /// `A` pays 100 to `B` and 7 to `C`, and `B` gives 30 back.
 fn books() -> Books {
+    books_with_second("T2", 700)
+}
+
+/// The same, with another id and amount of the payment to `C`.
+fn books_with_second(id: &str, amount: i64) -> Books {
     let line = |seq, id: &str, side: v1::posting::Side, amount, other: &str, kind: v1::entry::Kind| {
         let line = v1::StatementLine {
             seq,
@@ -19,12 +24,12 @@ fn books() -> Books {
             references: Some(v1::References { transaction_id: id.into(), ..Default::default() }),
             ..Default::default()
         };
-        item_of(line, CurrencySpec::of_iso("CNY").unwrap()).unwrap()
+        item_of(&line, CurrencySpec::of_iso("CNY").unwrap()).unwrap()
     };
     let (debit, payment) = (v1::posting::Side::Debit, v1::entry::Kind::Payment);
     let items = vec![
         line(1, "T1", debit, 10_000, "B", payment),
-        line(2, "T2", debit, 700, "C", payment),
+        line(2, id, debit, amount, "C", payment),
         line(3, "R1", v1::posting::Side::Credit, 3_000, "B", v1::entry::Kind::Reversal),
     ];
     Books { items, names: names::example(), ..Books::default() }
@@ -39,7 +44,7 @@ fn verdict_on(mut books: Books, text: &str, claim: Claim) -> String {
         Ok(source) => Source { claim, ..source },
         Err(error) => return error.to_string(),
     };
-    books.items.retain(|item| text.contains(&item.references.transaction_id));
+    books.items.retain(|item| text.contains(item.texts().references.transaction_id));
     resolve_banks(&mut source, &mut books);
     let result = compare(&source, &books);
     let json: serde_json::Value =
@@ -145,9 +150,7 @@ fn the_banks_of_an_entry_are_compared_where_the_journal_knows_them() {
 
 #[test]
 fn two_banks_may_use_one_id_for_one_amount() {
-    let mut books = books();
-    books.items[1].references = books.items[0].references.clone();
-    books.items[1].amount = 10_000;
+    let books = books_with_second("T1", 10_000);
     let file = "id,date,from,to,amount,currency\nT1,2026-01-05,A,CCCCCNGZ,100,CNY\nT1,2026-01-05,A,BBBBCNSH,100,CNY\n";
     assert_eq!(verdict_on(books, file, Claim::Payments), "|");
 }

@@ -1,10 +1,13 @@
 //! `tercet statement`: an account's booked postings between two business dates, as a table, CSV, camt.053 or JSON.
 
+mod stream;
+
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, ValueEnum};
 use tercet_clearing::Notice;
-use tercet_clearing::statement::{Section, camt, clearing_house, csv, first_unread_hold, lines_of, load};
+use tercet_clearing::statement::{Keep, Section, clearing_house, csv, lines_of, load};
 use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::camt::Account;
 use tercet_iso20022::write::camt053::Balance;
@@ -13,6 +16,7 @@ use tercet_proto::client::{Client, Statement};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
+use self::stream::stream_out;
 use crate::common::books::minor_units;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
@@ -116,7 +120,10 @@ pub(crate) async fn statement(client: Client, args: StatementArgs) -> Result<(),
         page_size: args.page_size.unwrap_or(0),
         ..Default::default()
     };
-    let loaded = load(&client, &request, &progress(args.json)).await?;
+    // The other forms are written whole: a table needs its widths, and a CSV that broke off could pass for a statement.
+    let keep = if format == Format::Camt053 { Keep::FirstPage } else { Keep::All };
+    let waiting = progress(args.json);
+    let loaded = load(&client, &request, keep, &waiting).await?;
     let statement = &loaded.statement;
     let period = &statement.period;
     if !period.frozen {
@@ -129,14 +136,15 @@ pub(crate) async fn statement(client: Client, args: StatementArgs) -> Result<(),
         );
     }
     let sections = loaded.sections()?;
-    let text = match format {
-        Format::Table => tables(statement, &sections)?,
-        Format::Csv => text_of(csv(statement, &sections))?,
+    let path = args.out.as_deref();
+    match format {
+        Format::Table => write_out(path, &tables(statement, &sections)?)?,
+        Format::Csv => write_out(path, &text_of(csv(statement, &sections))?)?,
         Format::Json => {
             let (period, balances) =
                 (json_of(period, "Period")?, json_array(&statement.balances, "DayBalance")?);
             let lines = json_array(&statement.lines, "StatementLine")?;
-            format!(r#"{{"period":{period},"balances":{balances},"lines":{lines}}}"#)
+            write_out(path, &format!(r#"{{"period":{period},"balances":{balances},"lines":{lines}}}"#))?;
         }
         Format::Camt053 => {
             let owner = sections.iter().map(|section| section.account.owner).find(|owner| !owner.is_empty());
@@ -147,12 +155,11 @@ pub(crate) async fn statement(client: Client, args: StatementArgs) -> Result<(),
                 to: owner.unwrap_or(&request.account),
                 envelope: args.envelope,
             };
-            text_of(camt(statement, &sections, &heading))?
+            let write = async |out: &mut dyn Write| loaded.write_camt(out, &sections, &heading).await;
+            stream_out(path, write).await?;
         }
-    };
-    write_out(args.out.as_deref(), &text)?;
-    first_unread_hold(&statement.lines)
-        .map_or(Ok(()), |seq| Err(Failure::new(Exit::InPart, unread_holds(seq))))
+    }
+    loaded.first_unread_hold.map_or(Ok(()), |seq| Err(Failure::new(Exit::InPart, unread_holds(seq))))
 }
 
 fn text_of(written: Result<Vec<u8>, WriteError>) -> Result<String, Failure> {

@@ -19,11 +19,12 @@ use tercet_drills::{live, outlook, views};
 use tercet_ledger::access::Table;
 use tercet_proto::client::Client;
 
-use self::terminal::{Terminal, interrupted};
+use self::terminal::Terminal;
 use crate::common::approvals::{ApprovalArgs, call, who_in};
 use crate::common::connect::EndpointArgs;
 use crate::common::drills::{describe_checks, describe_report, record};
 use crate::common::exit::{Exit, Failure};
+use crate::common::interrupt::interrupted;
 use crate::common::output::{notice, print};
 
 /// `tercet drill`

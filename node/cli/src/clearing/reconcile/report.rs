@@ -30,18 +30,18 @@ const fn words(kind: Kind) -> &'static str {
 
 /// The references of a difference, by which its owner finds it. Without any, the key or the place.
 fn named(difference: &Difference<'_>) -> String {
-    let items = || [difference.file, difference.journal].into_iter().flatten();
+    let items = || [difference.file, difference.journal].into_iter().flatten().map(Item::texts);
     let ids = items()
-        .map(|item| &item.references)
-        .flat_map(|ids| [&ids.transaction_id, &ids.end_to_end_id, &ids.uetr]);
+        .map(|texts| texts.references)
+        .flat_map(|ids| [ids.transaction_id, ids.end_to_end_id, ids.uetr]);
     let mut names: Vec<&str> = Vec::new();
     for name in ids.filter(|name| !name.is_empty()) {
-        if !names.contains(&name.as_str()) {
+        if !names.contains(&name) {
             names.push(name);
         }
     }
     if names.is_empty() {
-        names.extend(items().rev().flat_map(|item| [&*item.key, &item.place]).find(|name| !name.is_empty()));
+        names.extend(items().rev().flat_map(|texts| [texts.key, texts.place]).find(|name| !name.is_empty()));
     }
     names.join(" ")
 }
@@ -51,7 +51,8 @@ pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) 
     let of_item = |one: &Difference<'_>| {
         let shown = |item: Option<&Item>, place: &str| {
             item.map_or_else(String::new, |item| {
-                let amount = item.balance.filter(|_| one.kind == Kind::RunningBalance).unwrap_or(item.amount);
+                let amount =
+                    item.balance().filter(|_| one.kind == Kind::RunningBalance).unwrap_or(item.amount);
                 let date = item.date.map(|date| format!(" on {date}")).unwrap_or_default();
                 format!("{place} {}: {}{date}", item.at, money(amount, item.currency))
             })

@@ -4,10 +4,10 @@ use futures::future::BoxFuture;
 use tercet_drills::{Error, Host};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::common::advice::advised;
 use crate::common::exit::Failure;
+use crate::common::interrupt::interrupted;
 use crate::common::output::notice;
 use crate::recovery::{certificate, takeover};
 
@@ -37,20 +37,4 @@ impl Host for Terminal {
     fn describe_certificate(&self, certificate: v1::PositionCertificate) -> Result<String, String> {
         certificate::statements_of(certificate).map_err(|failure| failure.message)
     }
-}
-
-/// Completes when an operator ends this process.
-pub(super) async fn interrupted() -> String {
-    let mut ended = signal(SignalKind::terminate()).ok();
-    let terminated = async {
-        match &mut ended {
-            Some(ended) => ended.recv().await,
-            None => std::future::pending().await,
-        }
-    };
-    tokio::select! {
-        _ = tokio::signal::ctrl_c() => {}
-        _ = terminated => {}
-    }
-    "it was interrupted".into()
 }
