@@ -24,8 +24,9 @@ const RULE: &str = "A difference counts if it is larger than 3 %, and than the s
 const DISK_RULE: &str =
     "\"disk\" marks what the bare disk may explain, because it changed in the same direction and as much.";
 /// Settings that change the work itself, so that a verdict says nothing about a build or a machine.
-const WORK: [&str; 16] = [
+const WORK: [&str; 17] = [
     "accounts",
+    "wallets",
     "brief-receipts",
     "channels",
     "class",

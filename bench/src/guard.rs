@@ -29,7 +29,7 @@ use crate::conditions::Conditions;
 use crate::figures::{CaseFigures, Latency};
 use crate::load::{Case, Outcome, Recorder, Work, watched_by};
 use crate::progress::say;
-use crate::setup::{declare, journal};
+use crate::setup::{declare_as, journal};
 use attendance::Attendance;
 use members::Members;
 use space::{Disks, Margin};
@@ -259,7 +259,7 @@ pub(crate) async fn make_journals(client: &Client, work: &Work) -> Result<Vec<v1
         journals.push(
             client.create_journal(request).await.with_context(|| format!("making the journal {name}"))?,
         );
-        declare(client, name, work.account_names()).await?;
+        declare_as(client, name, work.role, work.account_names()).await?;
     }
     Ok(journals)
 }

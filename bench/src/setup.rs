@@ -34,11 +34,21 @@ pub(crate) async fn declare(
     journal: &str,
     accounts: impl Iterator<Item = String>,
 ) -> Result<Option<u64>> {
+    declare_as(client, journal, Role::Internal, accounts).await
+}
+
+/// The same with any role that needs no participant.
+pub(crate) async fn declare_as(
+    client: &Client,
+    journal: &str,
+    role: Role,
+    accounts: impl Iterator<Item = String>,
+) -> Result<Option<u64>> {
     let mut entries = accounts.enumerate().map(|(number, account)| {
         // A name may be as long as a key.
         let key = format!("declare-{number}-{account:.32}");
         let limits = vec![Limit { currency: CURRENCY.to_owned(), floor: Some(FLOOR), ceiling: None }];
-        let rule = AccountRule { account, role: Role::Internal.into(), limits, ..Default::default() };
+        let rule = AccountRule { account, role: role.into(), limits, ..Default::default() };
         Entry { body: Some(Body::Account(Box::new(rule))), ..entry(key, Kind::Account) }
     });
     let mut last = None;

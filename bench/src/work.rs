@@ -14,6 +14,7 @@ use clap::{Args, ValueEnum};
 use tercet_proto::client::Client;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
 
 use crate::bed::Bed;
 use crate::figures::{CaseFigures, Sample, ratio};
@@ -48,6 +49,9 @@ pub(crate) struct WorkArgs {
     /// Accounts; with a constant load, payers and as many payees
     #[arg(long, default_value_t = 1_000, value_name = "N")]
     accounts: u64,
+    /// The accounts are wallets (role CUSTOMER), in journals of their own
+    #[arg(long)]
+    wallets: bool,
     /// Percentage of entries between one payer and one payee
     #[arg(long, default_value_t = 0, value_name = "PERCENT")]
     hot: u64,
@@ -128,6 +132,7 @@ impl WorkArgs {
             class,
             journals,
             accounts,
+            wallets,
             hot,
             reads,
             local_reads,
@@ -143,6 +148,7 @@ impl WorkArgs {
             .with_choice("class", class)
             .with("journals", journals)
             .with("accounts", accounts)
+            .with("wallets", wallets)
             .with("hot", hot)
             .with("reads", reads)
             .with("local-reads", local_reads)
@@ -166,15 +172,18 @@ impl WorkArgs {
     fn work(&self) -> Work {
         // A journal's class cannot be lowered, so each class has its own.
         let prefix = if matches!(self.class, Class::City) { "bench-city" } else { "bench" };
+        // Nor can an account's role be changed.
+        let (suffix, role) = if self.wallets { ("-wallets", Role::Customer) } else { ("", Role::Internal) };
         Work {
             load: self.load,
-            journals: (1..=self.journals).map(|number| format!("{prefix}-{number}")).collect(),
+            journals: (1..=self.journals).map(|number| format!("{prefix}{suffix}-{number}")).collect(),
             payload_bytes: self.payload,
             class: match self.class {
                 Class::City => v1::DurabilityClass::City,
                 Class::Geo => v1::DurabilityClass::Geo,
             },
             accounts: self.accounts,
+            role,
             hot_percent: self.hot,
             read_percent: self.reads,
             consistency: match self.local_reads {

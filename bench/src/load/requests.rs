@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use clap::ValueEnum;
 use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
@@ -46,6 +47,8 @@ pub(crate) struct Work {
     pub(crate) class: v1::DurabilityClass,
     /// The number of accounts; in a constant load, of payers and of payees.
     pub(crate) accounts: u64,
+    /// The role of the accounts.
+    pub(crate) role: Role,
     /// How many of 100 entries are between the first payer and the first payee.
     pub(crate) hot_percent: u64,
     /// How many of 100 requests read one earlier entry.
@@ -202,6 +205,7 @@ impl Case {
     /// Ten seconds of the default load.
     pub(crate) fn example(pace: super::Pace, entries: usize) -> Self {
         let work = Work {
+            role: Role::Internal,
             load: Load::Realistic,
             journals: vec!["bench".into()],
             payload_bytes: 256,
