@@ -371,4 +371,19 @@ mod tests {
         };
         assert_eq!(details.posting(), Some(posting));
     }
+
+    #[test]
+    fn only_the_link_of_a_post_names_a_hold() {
+        for (kind, relation, hold_key, is_return) in [
+            (Kind::Post, Relation::Posts, Some("linked"), false),
+            (Kind::Reversal, Relation::Returns, None, true),
+            (Kind::Reversal, Relation::Reverses, None, false),
+        ] {
+            let link = v1::Link { relation: relation.into(), key: "linked".into(), ..Default::default() };
+            let line = v1::StatementLine { kind: kind.into(), link: Some(link), ..Default::default() };
+            let details = Details::posted(&line, 0);
+            let posting = details.posting().unwrap();
+            assert_eq!((posting.hold_key, posting.is_return), (hold_key, is_return), "{relation:?}");
+        }
+    }
 }
