@@ -268,9 +268,11 @@ def a_writer_keeps_wallets(books):
     books.refuses("account open w2", "PERMISSION_DENIED", who=WRITER)
 
     books.run("account declare court --role transit")
-    books.append(entry("block", "HOLD", w1=-200_00, court=200_00))
+    (block,) = books.append(entry("block", "HOLD", w1=-200_00, court=200_00)).receipts
     for verb in ("post", "void"):
         books.refuses(f"hold {verb} block", "PERMISSION_DENIED", who=WRITER)
+    void = {"key": "unblock", "kind": "VOID", "link": {"relation": "VOIDS", "key": "block", "content_hash": block.content_hash}}
+    books.refusal("PERMISSION_DENIED", books.request(payment("harmless", A, B, 1_00), void), WRITER)
     books.append(entry("out", w1=-50_50, pool=50_00, fees=50, **{A: -50_00, B: 50_00}), who=WRITER)
 
     refund = "reverse --key out --amount 20.00"
