@@ -1,15 +1,18 @@
 """Import, delivery and salvage look entries up together, and reach the same result if a call for many fails."""
 
+import hashlib
 import uuid
 from functools import partial
 
-from kit import CITY, NEAR_RTT_MS, Cluster, eventually, wait_for
+from kit import CITY, NEAR_RTT_MS, Cluster, eventually, json_lines, wait_for
 from kit.delivery import A, B, C, Inbox
 from kit.folders import files_of
+from kit.held_payments import UETRS, Switch
 from kit.iso_messages import agent, wrap
-from kit.protocol import PAYMENT
+from kit.protocol import HOLD, PAYMENT, REVERSAL, VOID
 from kit.recovery import append, entry
 from kit.relay import CountingRelay
+from kit.salvage import by_key
 from kit.takeover import lose_the_city
 
 COUNT = 60
@@ -35,6 +38,18 @@ def returns(node, dir):
     assert together == singly and sum(text.count(b"<TxInf>") for text in singly.values()) == COUNT
 
 
+def older_returns(node, dir):
+    """Each return of a file is found under the key that release 0.5.0 has given it."""
+    j, keys, seqs = Switch(node, dir, "older"), ("whole", "parts"), []
+    for key in keys:
+        (paid,) = append(node, j.name, entry(key, PAYMENT, A, B, 100_00, references={"uetr": UETRS[key]}))
+        hashed = "".join(len(text).to_bytes(8, "little").decode() + text for text in ("pacs.004", key, "return", f"R-{key}"))
+        old_key = "iso:" + hashlib.sha256(hashed.encode()).hexdigest()[:32]
+        seqs += [append(node, j.name, entry(old_key, REVERSAL, B, A, 30_00, target=paid, references={"message_id": "back"}))[0].seq]
+    said = j.tercet("import", j.returns("back", *((f"R-{key}", key, 30) for key in keys)), "--json")[0]
+    assert [row["seq"] for row in json_lines(said)] == seqs and j.paid() == 140, said
+
+
 def salvage(cluster, dir):
     """Each lost payment is a request of its own. The funds for one have been spent since."""
     node, remote, j = cluster["a1"], cluster["c1"], Inbox(cluster["a1"], dir, "lost")
@@ -45,19 +60,29 @@ def salvage(cluster, dir):
     keys = [f"lost-{number}" for number in range(COUNT)]
     for key in keys:
         append(node, j.name, entry(key, PAYMENT, C if key == "lost-9" else A, B, 100))
+    hold = entry("held", HOLD, A, B, 100)
+    append(node, j.name, hold)
     lose_the_city(cluster)
+    append(remote, j.name, entry("void", VOID, target=append(remote, j.name, hold)[0]))
     spent = append(remote, j.name, entry("spent", PAYMENT, C, A, 100))[0].seq
     booked = lambda: [stored.entry.key for stored in eventually(partial(remote.client.read, j.name)) if stored.seq > spent]
-    book = partial(j.tercet, "salvage", *(cluster[name].dir for name in CITY), "--book", own=False, code=6)
+    survey = partial(j.tercet, "salvage", *(cluster[name].dir for name in CITY), own=False)
+    book = partial(survey, "--book", code=6)
     with CountingRelay(remote) as j.node:
         said = book()[1]
         assert j.node.calls["GetEntry"] < FEW, j.node.calls
     assert "1 to decide" in said and "the journal refuses it" in said and booked() == keys[:9] + keys[10:], said
     with CountingRelay(remote, "FindEntries") as j.node:
-        assert f"0 booked now, {COUNT - 1} there already, 0 left out, 1 to decide" in book()[1]
+        assert f"0 booked now, {COUNT} there already, 0 left out, 1 to decide" in book()[1]
+        assert [key for (_, key), line in by_key(survey()[0]).items() if line["now"] == "new"] == ["lost-9"]
+    # A look-up of many keys does not tell that the hold is voided, and so needs no question.
+    j.node = remote
+    said = book("--leave=lost:held", "--reason", "wrong")[1]
+    assert "1 to decide" in said and "booked again" not in said, said
 
 
 def trial(dir):
     with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
         returns(cluster.leader(), dir)
+        older_returns(cluster.leader(), dir)
         salvage(cluster, dir)
