@@ -12,9 +12,8 @@ use tercet_testbed::child::last_lines;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdout};
 
-use super::inputs::with_first_bank;
+use super::inputs::{JOURNAL, with_first_bank};
 use super::report::Spent;
-use super::stage::JOURNAL;
 use crate::load::BUSINESS_DATE;
 use crate::machine::mebibytes;
 use crate::nodes::Usage;

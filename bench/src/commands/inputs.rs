@@ -13,6 +13,8 @@ use crate::clearing::bank;
 use crate::load::{BUSINESS_DATE, CURRENCY};
 use crate::switch::journal::{BANKS, postings, uetr};
 
+/// The journal that every case uses.
+pub(super) const JOURNAL: &str = "bench";
 const LARGE_FILE: usize = 50_000;
 const SMALL_FILE: usize = 10;
 /// The last bank pays so many times, and is never paid.

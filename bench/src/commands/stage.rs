@@ -20,14 +20,13 @@ use tercet_testbed::processes::Processes;
 
 use super::cases::{Amount, Check, Step, Work};
 use super::clients::Adapter;
-use super::inputs;
+use super::inputs::{self, JOURNAL};
 use super::report::{Cost, Spent};
 use crate::bed::Bed;
 use crate::clearing::bank;
 use crate::nodes::{Nodes, Usage};
 use crate::switch::journal::Journal;
 
-pub(super) const JOURNAL: &str = "bench";
 /// The topology for a restore: the same nodes under another name.
 const NEW_TOPOLOGY: &str = "new.toml";
 /// The nodes are at rest when they use at most one tick of CPU time in this period.

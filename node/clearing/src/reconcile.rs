@@ -34,11 +34,11 @@ use tokio::sync::OnceCell;
 
 use self::compare::{Books, compare};
 pub use self::compare::{ComparedBalance, Comparison, Difference};
-use self::details::Details;
+use self::details::{Details, Field};
 pub use self::details::{References, Texts};
 pub use self::error::FileError;
 pub use self::facts::Values;
-use self::item::{Claim, Field, Source, shifted};
+use self::item::{Claim, Source, shifted};
 pub use self::item::{Edge, Item, Kind, Mismatch, StatedBalance, money};
 pub use self::json::to_json;
 use self::names::Names;

@@ -1,3 +1,5 @@
+//! Holds the one-pass decoder against prost, and what a submission tells against its message.
+
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};

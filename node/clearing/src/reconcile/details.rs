@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use tercet_iso20022::message::Direction;
 use tercet_iso20022::write::camt::{is_reversal, settlement_note};
 use tercet_ledger::payment::strongest_reference;
 use tercet_proto::canonical::BusinessDate;
@@ -12,8 +13,6 @@ use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
-
-use super::item::{Fact, Field};
 
 /// What a sender writes who has no end-to-end id.
 const NOT_PROVIDED: &str = "NOTPROVIDED";
@@ -67,6 +66,47 @@ pub(super) struct Posting<'a> {
     pub(super) hold_key: Option<&'a str>,
     /// The `AddtlNtryInf` of a settlement.
     pub(super) note: &'a str,
+}
+
+/// Something that a file says of an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fact<Text = String> {
+    pub(super) field: Field,
+    /// Its element or column.
+    pub(super) name: &'static str,
+    pub(super) text: Text,
+}
+
+/// What a fact is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Field {
+    Bank(Role),
+    Reversal,
+    MessageId,
+    InstructionId,
+    ClearingReference,
+    /// Any of the entry's references, or its key.
+    Reference,
+    /// A value date or a settlement date.
+    Date,
+    Place,
+    Key,
+    Seq,
+    Session,
+    Time,
+    Kind,
+    Note,
+}
+
+/// Where a bank stands in a payment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// It pays or is paid, in the end.
+    Party(Direction),
+    /// It hands the payment to the clearing house or takes it from there, so it counts before a party.
+    Agent(Direction),
+    /// It stands between them, on either side.
+    Intermediary,
 }
 
 /// The fields and names that the facts of one file have. An item holds only their numbers.

@@ -6,13 +6,12 @@ use tercet_iso20022::message::{Direction, Message, StatedDate, Transaction, mino
 use tercet_iso20022::read::statement::Element;
 use tercet_proto::canonical::CurrencySpec;
 
-use super::details::{Details, References, Texts};
+use super::details::{Details, Fact, Field, References, Role, Texts};
 use super::error::FileError;
 use super::error::at_line;
 use super::facts::NEXT_NAME;
 use super::item::Kind;
 use super::item::money;
-use super::item::{Fact, Field, Role};
 use super::item::{Item, Mismatch, Source, signed};
 use super::unchecked::Reason;
 

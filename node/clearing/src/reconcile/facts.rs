@@ -7,8 +7,8 @@ use tercet_iso20022::write::xml::date_time;
 use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1::entry::Kind as EntryKind;
 
-use super::details::{Labels, Posting, Texts};
-use super::item::{Fact, Field, Item, Kind, Role, Source};
+use super::details::{Fact, Field, Labels, Posting, Role, Texts};
+use super::item::{Item, Kind, Source};
 use super::names::{Names, Party};
 use super::unchecked::Reason;
 

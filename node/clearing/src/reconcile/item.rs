@@ -9,7 +9,7 @@ use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::money::format_amount;
 use tercet_proto::text::quote;
 
-use super::details::{Details, Labels, Posting, Texts};
+use super::details::{Details, Fact, Labels, Posting, Texts};
 use super::names::Names;
 use super::unchecked::{Reason, Unchecked};
 
@@ -236,45 +236,4 @@ pub enum Kind {
     RunningBalance,
     OpeningBalance,
     ClosingBalance,
-}
-
-/// Something that a file says of an entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Fact<Text = String> {
-    pub(super) field: Field,
-    /// Its element or column.
-    pub(super) name: &'static str,
-    pub(super) text: Text,
-}
-
-/// What a fact is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Field {
-    Bank(Role),
-    Reversal,
-    MessageId,
-    InstructionId,
-    ClearingReference,
-    /// Any of the entry's references, or its key.
-    Reference,
-    /// A value date or a settlement date.
-    Date,
-    Place,
-    Key,
-    Seq,
-    Session,
-    Time,
-    Kind,
-    Note,
-}
-
-/// Where a bank stands in a payment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    /// It pays or is paid, in the end.
-    Party(Direction),
-    /// It hands the payment to the clearing house or takes it from there, so it counts before a party.
-    Agent(Direction),
-    /// It stands between them, on either side.
-    Intermediary,
 }

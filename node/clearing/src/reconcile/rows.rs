@@ -10,12 +10,11 @@ use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::text::quote;
 
 use super::columns::*;
-use super::details::{Details, References, Texts};
+use super::details::{Details, Fact, Field, References, Role, Texts};
 use super::error::FileError;
 use super::error::{at_line, unreadable};
 use super::facts::opposite;
 use super::item::{Claim, Edge, Item, Source, StatedBalance, widened};
-use super::item::{Fact, Field, Role};
 use super::names::Names;
 use super::totals;
 use super::unchecked::Reason;
