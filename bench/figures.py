@@ -63,9 +63,9 @@ COMMANDS = {
     "sweep": ("sweep --from 2000 --p99-limit-ms 30 --seconds 5", f"sweep --from 50 --to 100 --p99-limit-ms 5000 {BRIEF}"),
     "failover": ("failover --rounds 10", "failover --rounds 1"),
     "log": ("log --sizes 4096,1048576 --depths 1,16", "log --sizes 4096 --depths 1 --seconds 0.1"),
-    "stores": ("compare --rounds 7 --seconds 5 --batch 8189", f"compare --with batches --rounds 1 --clients 4 --batch 20 {BRIEF}"),
+    "stores": ("compare --rounds 5 --seconds 4 --batch 8189", f"compare --with batches --rounds 1 --clients 4 --batch 20 {BRIEF}"),
     "stores-geo": (
-        "compare --class geo --rounds 7 --seconds 5 --batch 8189",
+        "compare --class geo --rounds 3 --seconds 4 --batch 8189",
         f"compare --class geo --with batches --rounds 1 --clients 4 --batch 20 {BRIEF}",
     ),
     "growth": (
