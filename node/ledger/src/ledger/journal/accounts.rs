@@ -4,6 +4,7 @@
 //! that nothing depends on.
 
 mod account;
+mod by_name;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
@@ -18,6 +19,7 @@ use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::posting::Side;
 
 pub use self::account::Account;
+use self::by_name::ByName;
 use super::balances::Terms;
 use crate::floors::DefaultFloors;
 use crate::ledger::storage::store::{self, LedgerError};
@@ -26,7 +28,7 @@ use crate::records::{self, Aliases, FeeAccounts, ReservedAccounts};
 
 /// The declared accounts of a journal.
 pub(crate) struct Accounts {
-    by_name: BTreeMap<Box<str>, Account>,
+    by_name: ByName,
     /// How many of them have no role.
     without_role: usize,
     pub(crate) default_floors: DefaultFloors,
@@ -58,7 +60,7 @@ type Value = (Box<str>, Vec<u8>);
 impl Default for Accounts {
     fn default() -> Self {
         Self {
-            by_name: BTreeMap::new(),
+            by_name: ByName::default(),
             without_role: 0,
             default_floors: DefaultFloors::None,
             participants: vec!["".into()],
@@ -161,7 +163,7 @@ impl Accounts {
         if rule.limits().any(|limit| currencies.iter().all(|known| known.code != limit.currency)) {
             return Err(Refused::new(Reason::CurrencyUnknown));
         }
-        if rule.role == Role::Unspecified && !self.by_name.contains_key(rule.account) {
+        if rule.role == Role::Unspecified && self.get(rule.account).is_none() {
             return Err(Refused::new(Reason::AccountUnknown));
         }
         if self.conflict(rule, is_counted).is_some() {
@@ -271,7 +273,7 @@ impl Accounts {
         Some(number)
     }
 
-    /// Sets or removes an account. Returns what it was before.
+    /// Sets an account, or removes the newest one. Returns what it was before.
     pub(crate) fn set(&mut self, name: &str, account: Option<Account>) -> Option<Account> {
         if self.frozen.remove(name) {
             self.saved.extend(self.value(name));
@@ -284,10 +286,7 @@ impl Accounts {
         let lacks_role = |account: Option<&Account>| account.is_some_and(|it| it.role == Role::Unspecified);
         self.forget_derived(name);
         self.without_role += usize::from(lacks_role(account.as_ref()));
-        let before = match account {
-            Some(account) => self.by_name.insert(name.into(), account),
-            None => self.by_name.remove(name),
-        };
+        let before = self.by_name.replace(name, account);
         self.without_role -= usize::from(lacks_role(before.as_ref()));
         before
     }
@@ -305,8 +304,7 @@ impl Accounts {
     }
 
     fn beginning_with<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Account)> {
-        let later = self.by_name.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        later.map(|(name, account)| (&**name, account)).take_while(move |(name, _)| name.starts_with(prefix))
+        self.by_name.from(Bound::Included(prefix)).take_while(move |(name, _)| name.starts_with(prefix))
     }
 
     /// The accounts to which only clearing operators may post.
@@ -398,8 +396,7 @@ impl Accounts {
 
     /// The accounts after the name `after`, sorted by name.
     pub(crate) fn after(&self, after: Option<&str>) -> impl Iterator<Item = (&str, &Account)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(name, account)| (&**name, account))
+        self.by_name.from(after.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
     /// Converts an account's rule into a message.
@@ -440,7 +437,7 @@ impl Accounts {
 
     /// All accounts with their index values.
     pub(crate) fn values(&self) -> impl Iterator<Item = (&str, Vec<u8>)> {
-        self.by_name.iter().map(|(name, account)| (&**name, self.encode(name, account)))
+        self.after(None).map(|(name, account)| (name, self.encode(name, account)))
     }
 
     /// Declared and changed seq u64 each, then the account rule as in the client part, then the operator's status u8 if there is one.

@@ -9,7 +9,6 @@ mod caps;
 mod checks;
 mod log;
 mod openings;
-mod order;
 mod snapshot;
 mod terms;
 
@@ -22,7 +21,6 @@ use self::before::{Before, Dates, put_before, read_before};
 use self::caps::Caps;
 pub(crate) use self::log::BalanceLog;
 pub(crate) use self::openings::{OpeningsVersion, SinceCutoff};
-use self::order::Order;
 use self::snapshot::Snapshots;
 pub use self::snapshot::{AvailablePage, BalanceSnapshot, SnapshotPage};
 pub use self::terms::Available;
@@ -30,6 +28,7 @@ pub use self::terms::Totals;
 pub(crate) use self::terms::{Line, Terms, refusal_of_status};
 use self::terms::{State, add, subtract};
 use super::unplaced::Unplaced;
+use crate::ledger::storage::order::Order;
 use crate::ledger::storage::table::{ByteTable, Seed};
 
 /// Separates account and currency in a key. It is below every character of an account, so keys sort by account, then currency.

@@ -24,9 +24,9 @@ use std::ops::Range;
 use tercet_proto::canonical::{CanonicalError, Reader};
 
 use super::openings::{OpeningsVersion, SinceCutoff};
-use super::order::Order;
 use super::terms::{Terms, Totals};
 use super::{Balances, number_of};
+use crate::ledger::storage::order::Order;
 use crate::ledger::storage::store::{self, IndexFault, LedgerError, TAG_BALANCE, TAG_BALANCE_LOG};
 
 /// The part of the keys that has the names. The two logs are 0 and 1.

@@ -1,11 +1,11 @@
-//! The balances of a journal in the order of their keys.
+//! The items of a [`ByteTable`](super::table::ByteTable) in the order of their keys.
 //!
 //! Invariant: no key ends with a zero byte, so filling short keys up with zeros changes neither their order nor their equality.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::ledger::storage::table::first_word;
+use super::table::first_word;
 
 const WORDS: usize = 3;
 
@@ -27,24 +27,29 @@ impl SortKey {
 }
 
 #[derive(Default)]
-pub(super) struct Order(BTreeMap<SortKey, u32>);
+pub(crate) struct Order(BTreeMap<SortKey, u32>);
 
 impl Order {
-    pub(super) fn new<'k>(balances: impl Iterator<Item = (&'k [u8], u32)>) -> Self {
-        Self(balances.map(|(key, number)| (SortKey::new(key), number)).collect())
+    pub(crate) fn new<'k>(items: impl Iterator<Item = (&'k [u8], u32)>) -> Self {
+        Self(items.map(|(key, number)| (SortKey::new(key), number)).collect())
     }
 
-    pub(super) fn insert(&mut self, key: &[u8], number: u32) {
+    pub(crate) fn insert(&mut self, key: &[u8], number: u32) {
         self.0.insert(SortKey::new(key), number);
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) {
+    pub(crate) fn remove(&mut self, key: &[u8]) {
         self.0.remove(&SortKey::new(key));
     }
 
-    /// The numbers of the balances whose keys sort behind this one.
-    pub(super) fn after(&self, key: &[u8]) -> impl Iterator<Item = u32> + use<'_> {
-        self.0.range((Bound::Excluded(SortKey::new(key)), Bound::Unbounded)).map(|(_, number)| *number)
+    /// The numbers of the items whose keys sort behind this one.
+    pub(crate) fn after(&self, key: &[u8]) -> impl Iterator<Item = u32> + use<'_> {
+        self.from(Bound::Excluded(key))
+    }
+
+    /// The numbers of the items from a key on.
+    pub(crate) fn from(&self, first: Bound<&[u8]>) -> impl Iterator<Item = u32> + use<'_> {
+        self.0.range((first.map(SortKey::new), Bound::Unbounded)).map(|(_, number)| *number)
     }
 }
 
