@@ -62,7 +62,7 @@ pub struct BalancePage {
 
 struct Slot {
     totals: Totals,
-    terms: Option<Box<Terms>>,
+    terms: Option<Terms>,
     /// The lowest bits of the log index that [`Unplaced`] has seen last. Checkpoints reset it long before the bits repeat.
     noted: u32,
     /// The checkpoint that has to take its last change. [`TAKEN`]: none, it is in the index or in `saved`.
@@ -185,7 +185,7 @@ impl Balances {
             None => {
                 // Parsing has checked it.
                 let account = str::from_utf8(posting.account).map_err(|_| Reason::AccountInvalid)?;
-                let terms = terms(account)?.map(Box::new);
+                let terms = terms(account)?;
                 self.open(hash, Key::new(account, posting.currency).as_bytes(), terms)
             }
         };
@@ -193,7 +193,7 @@ impl Balances {
         Ok(Line { balance: number_of(balance), currency, is_debit, amount })
     }
 
-    fn open(&mut self, hash: u64, key: &[u8], terms: Option<Box<Terms>>) -> usize {
+    fn open(&mut self, hash: u64, key: &[u8], terms: Option<Terms>) -> usize {
         let slot = Slot { totals: Totals::default(), terms, noted: 0, checkpoint: TAKEN };
         let number = self.table.insert(hash, key, slot);
         self.order.insert(key, number_of(number));
@@ -233,7 +233,7 @@ impl Balances {
 
     /// What restricts a balance. None: nothing.
     pub(crate) fn terms(&self, balance: u32) -> Option<&Terms> {
-        self.table.value(balance as usize).terms.as_deref()
+        self.table.value(balance as usize).terms.as_ref()
     }
 
     /// A balance's terms, which are about to change.
@@ -270,18 +270,18 @@ impl Balances {
 
     /// Reserves a posting.
     pub(crate) fn hold(&mut self, line: &Line, expires_on: Option<BusinessDate>) {
-        self.touch(line.balance).terms.get_or_insert_default().held.add(line, expires_on);
+        self.touch(line.balance).terms.get_or_insert_default().open_mut().held.add(line, expires_on);
     }
 
     /// Reserves a posting of a hold that a checkpoint has.
     pub(crate) fn load_held(&mut self, line: &Line, expires_on: Option<BusinessDate>) {
-        self.terms_mut(line.balance).held.add(line, expires_on);
+        self.terms_mut(line.balance).open_mut().held.add(line, expires_on);
     }
 
     /// Frees what [`Balances::hold`] has reserved.
     pub(crate) fn free(&mut self, line: &Line, expires_on: Option<BusinessDate>) {
         let terms = self.touch(line.balance).terms.get_or_insert_default();
-        terms.held.subtract(line, expires_on);
+        terms.open_mut().held.subtract(line, expires_on);
     }
 
     /// A balance that is about to change.
@@ -307,7 +307,7 @@ impl Balances {
         }
         if let Some(terms) = &mut slot.terms {
             // Readers may still be shown the date before.
-            terms.held.expire(self.dates[1]);
+            terms.expire(self.dates[1]);
         }
         slot
     }
@@ -345,7 +345,7 @@ impl Balances {
         if split(key).is_none() || key.len() > MAX_KEY_BYTES || self.table.find(hash, key).is_some() {
             return false;
         }
-        let slot = Slot { totals, terms: terms.map(Box::new), noted: 0, checkpoint: TAKEN };
+        let slot = Slot { totals, terms, noted: 0, checkpoint: TAKEN };
         self.table.insert(hash, key, slot);
         true
     }
@@ -439,7 +439,7 @@ impl Balances {
     /// A balance as of a log index, on a date. `open` is the open session, if it has session caps.
     fn state(&self, number: u32, shown: u64, date: BusinessDate, open: Option<u32>) -> State {
         let slot = self.table.value(number as usize);
-        let terms = slot.terms.as_deref();
+        let terms = slot.terms.as_ref();
         let floor = terms.and_then(|terms| terms.limit.floor);
         let status = terms.map(|terms| terms.status).unwrap_or_default();
         match self.unplaced.as_ref().and_then(|unplaced| unplaced.at(number, shown)) {

@@ -33,12 +33,12 @@ const fn debit_of(net: i128) -> i128 {
 
 /// The part of a balance that is from the sessions without caps.
 fn earlier(totals: Totals, terms: &Terms) -> i128 {
-    totals.balance() - terms.unsettled.balance()
+    totals.balance() - terms.unsettled().balance()
 }
 
 /// The net debits of all sessions that are not settled.
 fn debts(totals: Totals, terms: &Terms) -> i128 {
-    debit_of(earlier(totals, terms)) + signed(terms.unsettled.debits)
+    debit_of(earlier(totals, terms)) + signed(terms.unsettled().debits)
 }
 
 impl Caps {
@@ -57,7 +57,7 @@ impl Caps {
 
     /// A balance without the credits of other sessions than `open`. None: session caps do not concern it.
     pub(super) fn capped(&self, balance: u32, slot: &Slot, open: Option<u32>) -> Option<Capped> {
-        let (open, terms) = (open?, slot.terms.as_deref().filter(|terms| terms.participant > 0)?);
+        let (open, terms) = (open?, slot.terms.as_ref().filter(|terms| terms.participant > 0)?);
         let debts = debts(slot.totals, terms);
         Some(Capped { spendable: self.net((open, balance)).max(0) - debts, debts: Some(debts) })
     }
@@ -83,7 +83,7 @@ impl Caps {
     fn set(&mut self, place: Place, net: i128, terms: &mut Terms) {
         let before = if net == 0 { self.nets.remove(&place) } else { self.nets.insert(place, net) };
         let before = before.unwrap_or(0);
-        let Totals { debits, credits } = &mut terms.unsettled;
+        let Totals { debits, credits } = &mut terms.open_mut().unsettled;
         *debits = debits.saturating_add_signed(debit_of(net) - debit_of(before));
         *credits = credits.saturating_add_signed(net.max(0) - before.max(0));
     }
@@ -101,7 +101,7 @@ impl Balances {
         if !self.caps.covers(session) {
             return;
         }
-        let terms = self.table.value_mut(line.balance as usize).terms.as_deref_mut();
+        let terms = self.table.value_mut(line.balance as usize).terms.as_mut();
         if let Some(terms) = terms.filter(|terms| terms.participant > 0) {
             let (place, amount) = ((session, line.balance), i128::from(line.amount));
             let change = if line.is_debit == is_taken_back { amount } else { -amount };
@@ -175,7 +175,7 @@ impl Balances {
     pub(crate) fn load_net(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let (session, key) = key.split_first_chunk()?;
         let (balance, net) = (self.find_key(key)?, i128::from_le_bytes(value.try_into().ok()?));
-        let terms = self.table.value_mut(balance as usize).terms.as_deref_mut()?;
+        let terms = self.table.value_mut(balance as usize).terms.as_mut()?;
         self.caps.set((u32::from_be_bytes(*session), balance), net, terms);
         Some(())
     }

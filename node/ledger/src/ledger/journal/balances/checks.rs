@@ -1,7 +1,6 @@
 //! Checks postings against the status and the limits of their accounts.
-//!
-//! Invariant: a check leaves every balance as it was.
 
+use smallvec::SmallVec;
 use tercet_proto::canonical::{BusinessDate, Refused};
 
 use super::Balances;
@@ -19,31 +18,26 @@ impl Balances {
     /// Checks the limits against the net of postings, booked or only held. Returns the first one whose account would move beyond its
     /// limit, and by how much. An account that is beyond it already may move back. `session` is where they lie.
     pub(crate) fn beyond_limit(
-        &mut self,
+        &self,
         lines: &[Line],
         is_hold: bool,
         date: BusinessDate,
         session: u32,
     ) -> Option<(usize, u64)> {
-        for line in lines {
-            let terms = self.table.value_mut(line.balance as usize).terms.as_mut();
-            if let Some(terms) = terms.filter(|terms| !terms.is_plain()) {
-                add(&mut terms.pending, line);
-            }
-        }
-        let mut refused = None;
-        for (at, line) in lines.iter().enumerate() {
-            let slot = self.table.value_mut(line.balance as usize);
-            let Some(terms) = slot.terms.as_mut().filter(|terms| terms.pending != Totals::default()) else {
-                continue;
-            };
+        let mut places: SmallVec<usize, 8> = (0..lines.len()).collect();
+        places.sort_unstable_by_key(|at| (lines[*at].balance, *at));
+        let by_balance = places.chunk_by(|one, next| lines[*one].balance == lines[*next].balance);
+        let refused = by_balance.filter_map(|places| {
             // The first posting to an account stands for all of them.
-            let change = std::mem::take(&mut terms.pending);
+            let balance = lines[places[0]].balance;
+            let slot = self.table.value(balance as usize);
+            let terms = slot.terms.as_ref().filter(|terms| !terms.is_plain())?;
+            let mut change = Totals::default();
+            places.iter().for_each(|at| add(&mut change, &lines[*at]));
             let sums = (slot.totals, change);
-            let over_cap = self.caps.beyond((line.balance, terms), sums, is_hold, (date, session));
-            let short_by = beyond(terms, sums, is_hold, date).max(over_cap);
-            refused = refused.or(short_by.map(|short_by| (at, short_by)));
-        }
-        refused
+            let over_cap = self.caps.beyond((balance, terms), sums, is_hold, (date, session));
+            Some((places[0], beyond(terms, sums, is_hold, date).max(over_cap)?))
+        });
+        refused.min()
     }
 }

@@ -72,7 +72,7 @@ impl Held {
     }
 
     /// Drops what has expired before a date.
-    pub(super) fn expire(&mut self, date: BusinessDate) {
+    fn expire(&mut self, date: BusinessDate) {
         while let Some(first) = self.expiring.first_entry().filter(|first| *first.key() < date) {
             self.sums = self.sums.less(first.remove());
         }
@@ -98,7 +98,15 @@ impl Held {
     }
 }
 
-/// What restricts a balance.
+/// What a balance has that is not final yet.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Open {
+    pub(super) held: Held,
+    /// Under session caps: the sums of its net debits and of its net credits in sessions that are not settled.
+    pub(super) unsettled: Totals,
+}
+
+/// What restricts a balance. It lies beside the balance's sums, so it is kept small.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Terms {
     /// Unspecified: the account was not declared.
@@ -107,24 +115,38 @@ pub(crate) struct Terms {
     pub(crate) limit: AccountLimit,
     /// The number of the participant whose position the balance belongs to. 0: nobody's.
     pub(crate) participant: u32,
-    pub(super) held: Held,
-    /// Under session caps: the sums of its net debits and of its net credits in sessions that are not settled.
-    pub(super) unsettled: Totals,
-    /// The sums of the entry that is being checked.
-    pub(super) pending: Totals,
+    /// None: it has never had a hold or a net. Few of a million wallets have.
+    open: Option<Box<Open>>,
 }
 
 impl Terms {
     /// Reads something of each field, so that the processor's cache has them. They span several of its lines.
     #[inline]
     pub(super) fn prefetch(&self) {
-        let sums = [&self.held.sums, &self.unsettled, &self.pending].map(|sums| sums.debits == 0);
-        std::hint::black_box((sums, self.held.expiring.len(), self.limit.floor.is_some(), self.participant));
+        let open = self.open.as_ref().map(|open| (open.held.expiring.len(), open.unsettled.debits == 0));
+        std::hint::black_box((open, self.limit.floor.is_some(), self.participant));
     }
 
     #[inline]
     pub(super) fn held(&self, date: BusinessDate) -> Totals {
-        self.held.on(date)
+        self.open.as_ref().map_or_else(Totals::default, |open| open.held.on(date))
+    }
+
+    #[inline]
+    pub(super) fn unsettled(&self) -> Totals {
+        self.open.as_ref().map_or_else(Totals::default, |open| open.unsettled)
+    }
+
+    pub(super) fn open_mut(&mut self) -> &mut Open {
+        self.open.get_or_insert_default()
+    }
+
+    /// Drops the holds that have expired before a date.
+    #[inline]
+    pub(super) fn expire(&mut self, date: BusinessDate) {
+        if let Some(open) = &mut self.open {
+            open.held.expire(date);
+        }
     }
 
     /// Forgets what an account's rule has set.
