@@ -88,6 +88,11 @@ impl Accounts {
         self.by_name.get(name)
     }
 
+    /// Prepares [`Accounts::terms`] for these names.
+    pub(crate) fn prefetch<'n>(&self, names: impl Iterator<Item = &'n [u8]>) {
+        self.by_name.prefetch(names);
+    }
+
     const fn has_all_rules(&self) -> bool {
         matches!(self.default_floors, DefaultFloors::All)
     }

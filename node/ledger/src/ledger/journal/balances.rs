@@ -152,20 +152,18 @@ impl Balances {
     }
 
     /// Prepares [`Balances::line`] for the postings of these entries: fills `hashes` with one for each, and has the processor wait for the
-    /// memory of all of them at once.
+    /// memory of all of them at once. Returns whether it has seen that some balance is new.
     pub(crate) fn prefetch<'e>(
         &self,
         entries: impl ExactSizeIterator<Item = &'e EntryView<'e>>,
         hashes: &mut SmallVec<u64, 4>,
-    ) {
+    ) -> bool {
         let are_several = entries.len() > 1;
         hashes.clear();
         for entry in entries {
             hashes.extend(entry.raw_postings().map(|posting| self.hash(&posting)));
         }
-        if are_several {
-            self.table.prefetch_items(hashes, |slot| slot.terms.iter().for_each(|terms| terms.prefetch()));
-        }
+        are_several && self.table.prefetch_items(hashes, |slot| slot.terms.iter().for_each(Terms::prefetch))
     }
 
     /// Finds the balance that a posting is about, by its hash from [`Balances::prefetch`]. `terms` is asked only if there is none yet.

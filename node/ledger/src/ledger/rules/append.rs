@@ -243,7 +243,13 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 keys.push(key.ok_or(LedgerError::Corrupt("a key is longer than keys can be"))?);
             }
             self.keys.prefetch(&keys);
-            self.journal.balances.prefetch(ahead.iter().map(|entry| &entry.view), &mut hashes);
+            let views = || ahead.iter().map(|entry| &entry.view);
+            if self.journal.balances.prefetch(views(), &mut hashes) {
+                // A new balance gets its limits from its account.
+                self.journal
+                    .accounts
+                    .prefetch(views().flat_map(EntryView::raw_postings).map(|it| it.account));
+            }
             let mut later = hashes.as_slice();
             for ((entry, key), number) in ahead.iter().zip(&keys).zip(first..) {
                 let own;

@@ -116,7 +116,8 @@ impl<V> ByteTable<V> {
 
     /// Reads the slots, items and keys that searches for these hashes will find. Each of the three says where the next one is, so a single
     /// search waits for memory three times. Here all searches take each step together. `follow` reads what a value points to.
-    pub(crate) fn prefetch_items(&self, hashes: &[u64], follow: impl Fn(&V)) {
+    /// Returns whether some search will find nothing.
+    pub(crate) fn prefetch_items(&self, hashes: &[u64], follow: impl Fn(&V)) -> bool {
         hashes.iter().for_each(|hash| self.prefetch(*hash));
         let mut numbers = Vec::with_capacity(hashes.len());
         numbers.extend(hashes.iter().filter_map(|hash| self.search(*hash, |_| true)));
@@ -127,6 +128,7 @@ impl<V> ByteTable<V> {
             black_box(self.key(*number).first().copied());
             follow(self.value(*number));
         }
+        numbers.len() < hashes.len()
     }
 
     /// The number of the item with this key. `hash` must be the hash that it was inserted with.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: only the newest account can be removed, which is all that a refused request needs.
 
+use std::hint::black_box;
 use std::ops::Bound;
 
 use super::account::Account;
@@ -27,6 +28,12 @@ impl ByName {
     pub(super) fn get(&self, name: &str) -> Option<&Account> {
         let number = self.table.find(self.hash(name.as_bytes()), name.as_bytes())?;
         Some(self.table.value(number))
+    }
+
+    /// Has the processor wait for the memory of all these accounts at once.
+    pub(super) fn prefetch<'n>(&self, names: impl Iterator<Item = &'n [u8]>) {
+        let hashes = Vec::from_iter(names.map(|name| self.hash(name)));
+        self.table.prefetch_items(&hashes, |account| _ = black_box(account.limits.first().copied()));
     }
 
     /// Sets an account, or removes the newest one. Returns what it was before.
