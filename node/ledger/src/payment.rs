@@ -72,7 +72,7 @@ pub fn return_name(id: &str, root_key: &str, payment: &v1::References) -> Name {
 
 /// The name of a payment is the 16 bytes of its UETR. An entry that is only a fee has its own, so it never stands in a payment's way.
 pub fn payment_name(uetr: &str, is_fee: bool) -> Name {
-    let digits = uetr.chars().filter_map(|digit| digit.to_digit(16));
+    let digits = uetr.bytes().filter_map(|digit| char::from(digit).to_digit(16));
     if is_fee {
         name(&["fee", uetr])
     } else {

@@ -14,8 +14,8 @@ use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1::AccountRule;
 use tercet_proto::v1::account_rule::{Role, Status};
 
-pub(crate) use self::aliases::without_branch;
 pub use self::aliases::{Aliases, canonical_name};
+pub(crate) use self::aliases::{BIC_WITH_BRANCH_BYTES, without_branch};
 pub use self::reserved::{FeeAccounts, ReservedAccounts};
 
 /// The beginning of an imported entry's key.

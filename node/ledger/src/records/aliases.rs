@@ -4,6 +4,8 @@
 
 use std::collections::HashMap;
 
+pub(crate) const BIC_WITH_BRANCH_BYTES: usize = 11;
+
 /// A name without the branch code `XXX`, with which a BIC names its head office.
 #[must_use]
 pub fn canonical_name(name: &str) -> &str {
@@ -14,7 +16,7 @@ pub fn canonical_name(name: &str) -> &str {
 pub(crate) fn without_branch(name: &str) -> Option<&str> {
     let fits =
         |(at, byte): (usize, u8)| byte.is_ascii_uppercase() || byte.is_ascii_digit() && at != 4 && at != 5;
-    name.get(..8).filter(|_| name.len() == 11 && name.bytes().enumerate().all(fits))
+    name.get(..8).filter(|_| name.len() == BIC_WITH_BRANCH_BYTES && name.bytes().enumerate().all(fits))
 }
 
 /// The aliases of a journal.

@@ -31,6 +31,8 @@ pub(crate) struct Accounts {
     by_name: ByName,
     /// How many of them have no role.
     without_role: usize,
+    /// False: none is a wallet. It stays true if the only one is taken back.
+    pub(crate) may_have_wallets: bool,
     pub(crate) default_floors: DefaultFloors,
     /// Their names by number. Number 0 is nobody.
     participants: Vec<Arc<str>>,
@@ -62,6 +64,7 @@ impl Default for Accounts {
         Self {
             by_name: ByName::default(),
             without_role: 0,
+            may_have_wallets: false,
             default_floors: DefaultFloors::None,
             participants: vec!["".into()],
             numbers: BTreeMap::new(),
@@ -290,6 +293,7 @@ impl Accounts {
     fn replace(&mut self, name: &str, account: Option<Account>) -> Option<Account> {
         let lacks_role = |account: Option<&Account>| account.is_some_and(|it| it.role == Role::Unspecified);
         self.forget_derived(name);
+        self.may_have_wallets |= account.as_ref().is_some_and(|it| it.role == Role::Customer);
         self.without_role += usize::from(lacks_role(account.as_ref()));
         let before = self.by_name.replace(name, account);
         self.without_role -= usize::from(lacks_role(before.as_ref()));

@@ -147,8 +147,14 @@ impl Balances {
 
     /// The same hash, of a key as it is stored.
     fn hash_of_key(&self, key: &[u8]) -> u64 {
-        let (account, currency) = split(key).unwrap_or_default();
-        self.seed.hash(account.as_bytes(), currency.as_bytes())
+        let (account, [_, currency @ ..]) = key.split_last_chunk::<4>().unwrap_or((&[], &[0; 4]));
+        self.seed.hash(account, currency)
+    }
+
+    #[inline]
+    fn find_hashed(&self, hash: u64, account: &[u8], [first, second, third]: [u8; 3]) -> Option<usize> {
+        let end = [SEPARATOR, first, second, third];
+        self.table.find_by(hash, |key, _| key.split_last_chunk() == Some((account, &end)))
     }
 
     /// Prepares [`Balances::line`] for the postings of these entries: fills `hashes` with one for each, and has the processor wait for the
@@ -175,10 +181,7 @@ impl Balances {
         terms: impl FnOnce(&str) -> Result<Option<Terms>, Reason>,
     ) -> Result<Line, Reason> {
         debug_assert_eq!(hash, self.hash(posting), "the hash of another posting");
-        let [first, second, third] = posting.currency;
-        let end = [SEPARATOR, first, second, third];
-        let is_it = |key: &[u8], _: &Slot| key.split_last_chunk() == Some((posting.account, &end));
-        let balance = match self.table.find_by(hash, is_it) {
+        let balance = match self.find_hashed(hash, posting.account, posting.currency) {
             Some(number) => number,
             None => {
                 // Parsing has checked it.
@@ -205,10 +208,8 @@ impl Balances {
 
     /// The number of an account's balance in a currency.
     pub(crate) fn find(&self, account: &str, currency: [u8; 3]) -> Option<u32> {
-        if account.len() > MAX_ACCOUNT_BYTES {
-            return None;
-        }
-        self.find_key(Key::new(account, currency).as_bytes())
+        let account = account.as_bytes();
+        self.find_hashed(self.seed.hash(account, &currency), account, currency).map(number_of)
     }
 
     fn find_key(&self, key: &[u8]) -> Option<u32> {

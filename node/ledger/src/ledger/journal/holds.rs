@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::limits::{MAX_HELD_POSTINGS, MAX_OPEN_HOLDS};
 
@@ -39,13 +40,14 @@ impl Hold {
         self.expires_on.is_some_and(|expires_on| expires_on < date)
     }
 
-    /// Takes postings from what is left. Returns the first posting for which not enough is left, and how much that is.
-    pub(crate) fn take(&mut self, lines: &[Line]) -> Result<(), (usize, u64)> {
+    /// What is left after these postings. Otherwise the first posting for which not enough is left, and how much that is.
+    pub(crate) fn left_after(&self, lines: &[Line]) -> Result<SmallVec<Line, 2>, (usize, u64)> {
+        let mut left = SmallVec::from(&*self.lines);
         for (at, wanted) in lines.iter().enumerate() {
             let mut missing = wanted.amount;
             let is_same =
                 |held: &&mut Line| held.balance == wanted.balance && held.is_debit == wanted.is_debit;
-            for held in self.lines.iter_mut().filter(is_same) {
+            for held in left.iter_mut().filter(is_same) {
                 let taken = held.amount.min(missing);
                 held.amount -= taken;
                 missing -= taken;
@@ -54,17 +56,12 @@ impl Hold {
                 return Err((at, wanted.amount - missing));
             }
         }
-        Ok(())
+        Ok(left)
     }
 
     /// The sum of what is left of all postings. Every POST lowers it.
     pub(crate) fn sum_left(&self) -> u128 {
         self.lines.iter().map(|line| u128::from(line.amount)).sum()
-    }
-
-    /// Whether nothing is left.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.lines.iter().all(|line| line.amount == 0)
     }
 }
 

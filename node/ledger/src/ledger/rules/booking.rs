@@ -22,6 +22,7 @@ use crate::ledger::journal::fates::{Fate, VoidDetails};
 use crate::ledger::journal::holds::Hold;
 use crate::ledger::journal::reversals::{Undone, reverse};
 use crate::placement::Cost;
+use crate::records::BIC_WITH_BRANCH_BYTES;
 
 /// The entry that another one is about.
 pub(crate) struct Target<'w> {
@@ -81,10 +82,11 @@ enum Effect<'e> {
     Hold {
         expires_on: Option<BusinessDate>,
     },
-    /// The hold as it is afterwards.
     Post {
         seq: u64,
-        hold: Hold,
+        expires_on: Option<BusinessDate>,
+        /// The hold as it is afterwards. None: nothing is left of it.
+        rest: Option<Hold>,
     },
     Void {
         seq: u64,
@@ -239,8 +241,12 @@ impl Journal {
     /// An alias has no cap. What was booked under it before can still be posted, reversed and settled.
     fn ensure_no_alias(&self, entry: &EntryView<'_>) -> Result<(), Refused> {
         let is_new_money = matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Adjustment);
-        let at =
-            entry.postings().position(|posting| is_new_money && self.alias_target(posting.account).is_some());
+        let has_aliases = !self.accounts.aliases().is_empty();
+        let is_alias = |account: &[u8]| {
+            (has_aliases || account.len() == BIC_WITH_BRANCH_BYTES)
+                && str::from_utf8(account).is_ok_and(|name| self.alias_target(name).is_some())
+        };
+        let at = entry.raw_postings().position(|posting| is_new_money && is_alias(posting.account));
         at.map_or(Ok(()), |at| Err(Refused::at(Reason::AccountUnknown, at)))
     }
 
@@ -321,16 +327,19 @@ impl Journal {
             return Err(Refused::new(Reason::HoldExpired));
         }
         let seq = target.seq;
-        let mut hold = self.holds.get(seq).cloned().ok_or(Refused::new(Reason::HoldResolved))?;
+        let hold = self.holds.get(seq).ok_or(Refused::new(Reason::HoldResolved))?;
         if target.relation == Relation::Voids {
             return Ok(Effect::Void {
                 seq,
-                details: VoidDetails::of_void(entry, &target.entry, &hold),
-                hold,
+                details: VoidDetails::of_void(entry, &target.entry, hold),
+                hold: hold.clone(),
             });
         }
-        hold.take(lines).map_err(|(at, left)| Refused::at(Reason::HoldExceeded, at).with(left))?;
-        Ok(Effect::Post { seq, hold })
+        let left =
+            hold.left_after(lines).map_err(|(at, left)| Refused::at(Reason::HoldExceeded, at).with(left))?;
+        let is_open = left.iter().any(|line| line.amount > 0);
+        let rest = is_open.then(|| Hold { key: hold.key.clone(), lines: left.as_slice().into(), ..*hold });
+        Ok(Effect::Post { seq, expires_on: hold.expires_on, rest })
     }
 
     fn declaration<'e>(
@@ -398,11 +407,11 @@ impl Journal {
                 };
                 self.set_hold(seq, Some(hold), effects);
             }
-            Effect::Post { seq: target, hold } => {
-                effects.fates.extend(hold.is_empty().then_some((target, Fate::Posted(seq))));
-                self.reserve(&lines, hold.expires_on, true, effects);
+            Effect::Post { seq: target, expires_on, rest } => {
+                effects.fates.extend(rest.is_none().then_some((target, Fate::Posted(seq))));
+                self.reserve(&lines, expires_on, true, effects);
                 self.post(&lines, booking, effects);
-                self.set_hold(target, Some(hold).filter(|hold| !hold.is_empty()), effects);
+                self.set_hold(target, rest, effects);
             }
             Effect::Void { seq: target, hold, details } => {
                 effects.fates.push((target, Fate::Voided(seq, Some(details))));

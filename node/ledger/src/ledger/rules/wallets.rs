@@ -15,6 +15,9 @@ impl Journal {
     /// or it takes only one half of its target.
     #[inline]
     pub(crate) fn is_wallet_unfunded(&self, lines: &[Line], target: Option<&Target<'_>>) -> bool {
+        if !self.accounts.may_have_wallets {
+            return false;
+        }
         let has_role =
             |line: &Line, role| self.balances.terms(line.balance).is_some_and(|it| it.role == role);
         let is_wallet = |name| self.account(name).is_some_and(|account| account.role() == Role::Customer);

@@ -12,7 +12,7 @@ use super::{Slot, Totals};
 pub(super) struct Before {
     pub(super) totals: Totals,
     /// None: nothing was held.
-    held: Option<Box<HeldBefore>>,
+    held: Option<HeldBefore>,
     /// The balance as session caps counted it. None: there were none.
     pub(super) capped: Option<Capped>,
 }
@@ -21,7 +21,19 @@ pub(super) struct Before {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct HeldBefore {
     dates: Dates,
-    on: [Totals; 2],
+    now: Totals,
+    /// None: no hold has expired between the two dates.
+    earlier: Option<Box<Totals>>,
+}
+
+impl HeldBefore {
+    fn new(dates: Dates, [now, earlier]: [Totals; 2]) -> Self {
+        Self { dates, now, earlier: (earlier != now).then(|| Box::new(earlier)) }
+    }
+
+    fn on_dates(&self) -> [Totals; 2] {
+        [self.now, self.earlier.as_deref().copied().unwrap_or(self.now)]
+    }
 }
 
 /// The business date, and the one before it. They are the same before the first cut-off.
@@ -31,12 +43,12 @@ impl Before {
     pub(super) fn new(slot: &Slot, dates: Dates, capped: Option<Capped>) -> Self {
         let held = slot.terms.as_ref().map(|terms| dates.map(|date| terms.held(date)));
         let held = held.filter(|on| *on != [Totals::default(); 2]);
-        Self { totals: slot.totals, held: held.map(|on| Box::new(HeldBefore { dates, on })), capped }
+        Self { totals: slot.totals, held: held.map(|on| HeldBefore::new(dates, on)), capped }
     }
 
     pub(super) fn held(&self, date: BusinessDate) -> Totals {
         let Some(held) = &self.held else { return Totals::default() };
-        held.on[usize::from(date < held.dates[0])]
+        held.on_dates()[usize::from(date < held.dates[0])]
     }
 }
 
@@ -58,7 +70,7 @@ pub(super) fn put_before(out: &mut Vec<u8>, key: &[u8], before: &Before) {
     );
     if let Some(held) = &before.held {
         held.dates.iter().for_each(|date| out.extend_from_slice(&date.number().to_le_bytes()));
-        held.on.iter().for_each(|totals| put_totals(out, *totals));
+        held.on_dates().into_iter().for_each(|totals| put_totals(out, totals));
     }
     out.extend(spendable.into_iter().chain(debts).flat_map(i128::to_le_bytes));
 }
@@ -77,7 +89,7 @@ pub(super) fn read_before<'a>(reader: &mut Reader<'a>) -> Option<(&'a [u8], Befo
         let mut date = || BusinessDate::from_number(reader.u32("held").ok()?).ok();
         let dates = [date()?, date()?];
         let on = [totals(reader)?, totals(reader)?];
-        before.held = Some(Box::new(HeldBefore { dates, on }));
+        before.held = Some(HeldBefore::new(dates, on));
     }
     if flags & 2 != 0 {
         let mut amount = || reader.array("balance").ok().map(i128::from_le_bytes);

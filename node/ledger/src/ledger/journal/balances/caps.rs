@@ -73,16 +73,25 @@ impl Caps {
         let is_capped = self.open().is_some() && terms.participant > 0;
         let floor = terms.limit.floor.filter(|_| is_capped)?;
         let room = room_below_cap(debts(totals, terms), terms.held(date), floor);
-        let net = if self.covers(session) { self.net((session, balance)) } else { earlier(totals, terms) };
-        let more =
-            if is_hold { signed(change.debits) } else { debit_of(net + change.balance()) - debit_of(net) };
+        // Without a debit it owes no more than before.
+        let more = if is_hold || change.debits == 0 {
+            signed(change.debits)
+        } else {
+            let net =
+                if self.covers(session) { self.net((session, balance)) } else { earlier(totals, terms) };
+            debit_of(net + change.balance()) - debit_of(net)
+        };
         (more > 0 && more > room).then(|| u64::try_from(more - room).unwrap_or(u64::MAX))
     }
 
-    /// Sets a net, and keeps the sums in the terms of its balance.
-    fn set(&mut self, place: Place, net: i128, terms: &mut Terms) {
-        let before = if net == 0 { self.nets.remove(&place) } else { self.nets.insert(place, net) };
-        let before = before.unwrap_or(0);
+    /// Changes a net, and keeps the sums in the terms of its balance.
+    fn change(&mut self, place: Place, terms: &mut Terms, change: impl FnOnce(i128) -> i128) {
+        let kept = self.nets.entry(place).or_default();
+        let (before, net) = (*kept, change(*kept));
+        *kept = net;
+        if net == 0 {
+            self.nets.remove(&place);
+        }
         let Totals { debits, credits } = &mut terms.open_mut().unsettled;
         *debits = debits.saturating_add_signed(debit_of(net) - debit_of(before));
         *credits = credits.saturating_add_signed(net.max(0) - before.max(0));
@@ -105,7 +114,7 @@ impl Balances {
         if let Some(terms) = terms.filter(|terms| terms.participant > 0) {
             let (place, amount) = ((session, line.balance), i128::from(line.amount));
             let change = if line.is_debit == is_taken_back { amount } else { -amount };
-            self.caps.set(place, self.caps.net(place).saturating_add(change), terms);
+            self.caps.change(place, terms, |net| net.saturating_add(change));
         }
     }
 
@@ -138,7 +147,8 @@ impl Balances {
             places.filter(|(_, balance)| self.name(*balance).1.as_bytes() == currency).collect();
         for place @ (_, balance) in places {
             self.touch(balance);
-            self.caps.set(place, 0, self.table.value_mut(balance as usize).terms.get_or_insert_default());
+            let terms = self.table.value_mut(balance as usize).terms.get_or_insert_default();
+            self.caps.change(place, terms, |_| 0);
             self.caps.changed.insert(place);
         }
     }
@@ -151,7 +161,7 @@ impl Balances {
         self.touch(balance);
         let (place, terms) =
             ((session, balance), self.table.value_mut(balance as usize).terms.get_or_insert_default());
-        self.caps.set(place, self.caps.net(place).saturating_add(credit), terms);
+        self.caps.change(place, terms, |net| net.saturating_add(credit));
         self.caps.changed.insert(place);
     }
 
@@ -176,7 +186,7 @@ impl Balances {
         let (session, key) = key.split_first_chunk()?;
         let (balance, net) = (self.find_key(key)?, i128::from_le_bytes(value.try_into().ok()?));
         let terms = self.table.value_mut(balance as usize).terms.as_mut()?;
-        self.caps.set((u32::from_be_bytes(*session), balance), net, terms);
+        self.caps.change((u32::from_be_bytes(*session), balance), terms, |_| net);
         Some(())
     }
 }
