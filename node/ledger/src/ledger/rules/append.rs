@@ -6,6 +6,8 @@
 
 mod conflicts;
 
+use std::mem::take;
+
 use smallvec::SmallVec;
 use tercet_proto::canonical::{EntryResult, EntryView, Hash, HashedEntry, Refused};
 use tercet_proto::reason::Reason;
@@ -131,46 +133,56 @@ pub(crate) fn append(
         unmet = conditions::judge(journal, keys, view, log_index)?;
     }
     let mark = keys.mark();
+    // Its fields are used where they lie: moving them costs a small request as much as checking its limits.
     let mut attempt = Attempt::new(journal, keys, request, recorded_at_us);
     attempt.take_all(entries, request.keys)?;
     attempt.book_net(entries);
-    let Attempt { effects, pending, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
+    let Attempt {
+        journal, keys, effects, pending, conflicts, declined, refused, outcomes, skipped, seq, ..
+    } = &mut attempt;
     let (new, known) = ((outcomes.len() - skipped.len()) as u64, skipped.len() as u64);
     // A repetition gets its receipts, although the first attempt has changed what the conditions name.
     let is_replay = outcomes.len() == entries.len()
         && outcomes.iter().all(|outcome| matches!(outcome, EntryOutcome::Replayed { .. }));
-    let declined = unmet.filter(|_| !is_replay).map(Declined::Refused).or(declined);
-    let declined =
-        if conflicts.is_empty() { declined } else { Some(Declined::Refused(conflict_refusal(&conflicts))) };
-    let declined = match declined {
-        None => pending.check(journal, keys)?.err().map(Declined::Refused),
-        declined => declined,
-    };
-    let declined = declined.or_else(|| admit(journal, &effects, new).err().map(Declined::Refused));
-    if let Some(declined) = declined {
+    if !conflicts.is_empty() {
+        *declined = Some(Declined::Refused(conflict_refusal(conflicts)));
+    } else if let Some(unmet) = unmet.filter(|_| !is_replay) {
+        *declined = Some(Declined::Refused(unmet));
+    }
+    if declined.is_none()
+        && let Err(refusal) = pending.check(journal, keys)?.and_then(|()| admit(journal, effects, new))
+    {
+        *declined = Some(Declined::Refused(refusal));
+    }
+    if let Some(declined) = declined.take() {
         keys.forget(mark);
         journal.take_back(effects);
         return Ok(Err(declined));
     }
     assert!(
-        journal.head.seq + new == seq,
+        journal.head.seq + new == *seq,
         "journal {}: {new} new and {known} known entries after {} lead to {seq}",
         journal.name,
         journal.head.seq,
     );
     journal.settle(effects, log_index);
-    pending.carry_out(journal, log_index);
+    take(pending).carry_out(journal, log_index);
     if new > 0 {
-        journal.head.seq = seq;
+        journal.head.seq = *seq;
         journal.dirty = true;
     }
-    Ok(Ok(Appended { entries: outcomes, skipped, refused }))
+    Ok(Ok(Appended { entries: take(outcomes), skipped: take(skipped), refused: take(refused) }))
 }
 
 /// The claims of a request, by the rules that its journal has.
 enum Claims<'a, 'p> {
     AllRules(claims::Claims<'a, 'p>),
     UniqueReferences(references::Claims<'a, 'p>),
+}
+
+/// Whether an entry has references, or may be about one that has.
+fn may_claim(HashedEntry { view, .. }: &HashedEntry<'_>) -> bool {
+    view.kind() != Kind::Payment || view.references().next().is_some()
 }
 
 /// An append that is being checked. The fields assume success until a fault is found.
@@ -184,7 +196,7 @@ struct Attempt<'a, 'p> {
     seq: u64,
     effects: Effects,
     pending: Pending,
-    /// Only in a journal with unique references.
+    /// Only in a journal with unique references, and if an entry [may claim](may_claim) any.
     claims: Option<Claims<'a, 'p>>,
     refused: Vec<(u64, EntryResult)>,
     outcomes: Vec<EntryOutcome>,
@@ -212,7 +224,9 @@ impl<'a, 'p> Attempt<'a, 'p> {
             witnesses,
             effects,
             pending: Pending::default(),
-            claims: if journal.has_all_rules() {
+            claims: if !entries.iter().any(may_claim) {
+                None
+            } else if journal.has_all_rules() {
                 Some(Claims::AllRules(claims::Claims::new(view, entries)))
             } else {
                 references::Claims::for_request(journal, view, entries).map(Claims::UniqueReferences)

@@ -481,7 +481,7 @@ impl Journal {
     }
 
     /// Makes the effects of a request final.
-    pub(crate) fn settle(&mut self, effects: Effects, log_index: u64) {
+    pub(crate) fn settle(&mut self, effects: &Effects, log_index: u64) {
         self.days.count(effects.counts);
         for (line, position) in
             effects.posted.iter().zip(&effects.positions).filter(|(_, it)| it.participant > 0)
@@ -494,7 +494,7 @@ impl Journal {
             }
             effects.settled.iter().for_each(|line| since.add(line, false, log_index));
         }
-        for (hold, fate) in effects.fates {
+        for &(hold, fate) in &effects.fates {
             self.fates.set(hold, fate);
         }
         if let Some(change) = effects.day {
@@ -509,13 +509,13 @@ impl Journal {
     }
 
     /// Takes the effects of a refused request back.
-    pub(crate) fn take_back(&mut self, effects: Effects) {
+    pub(crate) fn take_back(&mut self, effects: &mut Effects) {
         // First: it looks at the accounts' rules, which may be taken back, too.
         for (line, Position { participant, booking }) in effects.posted.iter().zip(&effects.positions) {
             self.days.post(booking, *participant, line, true);
             self.balances.add_net(booking.session, line, true);
         }
-        for change in effects.changes.into_iter().rev() {
+        for change in effects.changes.drain(..).rev() {
             match change {
                 Change::Held { line, expires_on, is_freed } => {
                     self.hold_or_free(&line, expires_on, !is_freed)

@@ -24,20 +24,24 @@ impl Balances {
         date: BusinessDate,
         session: u32,
     ) -> Option<(usize, u64)> {
-        let mut places: SmallVec<usize, 8> = (0..lines.len()).collect();
-        places.sort_unstable_by_key(|at| (lines[*at].balance, *at));
-        let by_balance = places.chunk_by(|one, next| lines[*one].balance == lines[*next].balance);
-        let refused = by_balance.filter_map(|places| {
-            // The first posting to an account stands for all of them.
-            let balance = lines[places[0]].balance;
+        let short_by = |balance: u32, change: Totals| {
             let slot = self.table.value(balance as usize);
-            let terms = slot.terms.as_ref().filter(|terms| !terms.is_plain())?;
+            let (terms, sums) =
+                (slot.terms.as_ref().filter(|terms| !terms.is_plain())?, (slot.totals, change));
+            let over_cap = self.caps.beyond((balance, terms), sums, is_hold, (date, session));
+            beyond(terms, sums, is_hold, date).max(over_cap)
+        };
+        // The first posting to an account stands for all of them.
+        let judge = |places: &[usize]| {
             let mut change = Totals::default();
             places.iter().for_each(|at| add(&mut change, &lines[*at]));
-            let sums = (slot.totals, change);
-            let over_cap = self.caps.beyond((balance, terms), sums, is_hold, (date, session));
-            Some((places[0], beyond(terms, sums, is_hold, date).max(over_cap)?))
-        });
-        refused.min()
+            Some((places[0], short_by(lines[places[0]].balance, change)?))
+        };
+        if matches!(lines, [one, other] if one.balance != other.balance) {
+            return judge(&[0]).or_else(|| judge(&[1]));
+        }
+        let mut places: SmallVec<usize, 8> = (0..lines.len()).collect();
+        places.sort_unstable_by_key(|at| (lines[*at].balance, *at));
+        places.chunk_by(|one, next| lines[*one].balance == lines[*next].balance).filter_map(judge).min()
     }
 }
