@@ -188,7 +188,8 @@ async fn propose(
     requests: &[Admitted],
 ) -> v1::PeerBundleAnswer {
     let deadline = Instant::now() + effect_of(requests).patience();
-    let (mut commands, mut bytes, mut follows_plain) = (Vec::with_capacity(requests.len()), 0, false);
+    let (mut commands, mut bytes, mut allowed) = (Vec::with_capacity(requests.len()), 0, None);
+    let has_remote_site = group.gate().reachable(Class::Geo).is_ok();
     let posted = service.posts_to_check(group, requests.iter().map(|one| &one.request));
     if !posted.is_empty() {
         _ = timeout_at(deadline, Box::pin(service.void_if_due(group, &requests[0].request.journal, posted)))
@@ -196,8 +197,9 @@ async fn propose(
     }
     let mut targets = timeout_at(deadline, Targets::read(group, requests)).await.unwrap_or_default();
     for one in requests {
-        let is_plain = is_plain(group, one);
-        if !(is_plain && follows_plain) && timeout_at(deadline, may_join(group, one)).await != Ok(true) {
+        let class = plain_class(group, one, has_remote_site);
+        let is_allowed = class.is_some() && class == allowed;
+        if !is_allowed && timeout_at(deadline, may_join(group, one)).await != Ok(true) {
             break;
         }
         let Some(mut command) = targets.command_of_next(service, one) else { break };
@@ -206,7 +208,7 @@ async fn propose(
             let Ok(Ok(completed)) = timeout_at(deadline, completed).await else { break };
             command = completed;
         }
-        follows_plain = is_plain;
+        allowed = class;
         bytes += command.len_bytes();
         if bytes > MAX_REQUEST_BYTES {
             break;
@@ -240,9 +242,12 @@ async fn propose(
     v1::PeerBundleAnswer { answers, ..Default::default() }
 }
 
-/// Whether the leader's checks say nothing about this request in particular. They are made once for consecutive ones of this kind.
-fn is_plain(group: &Group, one: &Admitted) -> bool {
-    !one.is_checked && one.outdated_check(group).is_none() && group.class_of(&one.prepared) == Class::City
+/// A request's class, if the leader's checks say nothing else about it. They are made once for consecutive ones of a class. Without the
+/// remote site, each request of class `geo` has to fit into the budget.
+fn plain_class(group: &Group, one: &Admitted, has_remote_site: bool) -> Option<Class> {
+    let class = group.class_of(&one.prepared);
+    let is_free = class == Class::City || has_remote_site;
+    (is_free && !one.is_checked && one.outdated_check(group).is_none()).then_some(class)
 }
 
 /// Whether a request passes the leader's checks, and needs no further ones.
