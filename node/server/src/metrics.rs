@@ -254,7 +254,12 @@ pub(crate) struct CountedAppend<'m> {
 impl<'m> CountedAppend<'m> {
     /// Begins to measure.
     pub(crate) fn new(metrics: &'m Metrics) -> Self {
-        Self { metrics, outcome: &metrics.appends_unknown, arrived: Instant::now() }
+        Self::since(metrics, Instant::now())
+    }
+
+    /// The same for one of several that have arrived together.
+    pub(crate) fn since(metrics: &'m Metrics, arrived: Instant) -> Self {
+        Self { metrics, outcome: &metrics.appends_unknown, arrived }
     }
 
     /// Notes that so many entries were acknowledged.

@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use prost::Message;
@@ -83,10 +84,12 @@ pub(super) async fn append(
     node.group_zero()?;
     ensure_count(requests.len())?;
     let (connection, is_first_node) = (sender.connection.as_ref(), sender.caller.hops == 0);
+    let arrived = Instant::now();
     let mut many = Many::new(&node.service, &sender.caller, requests.len());
     let (mut places, mut counts) = (Vec::with_capacity(requests.len()), Vec::with_capacity(requests.len()));
     let mut journals: Vec<(String, usize)> = Vec::new();
-    let mut geo = None;
+    // `asked`: the class that was looked up last for the present journal.
+    let (mut geo, mut asked) = (None, None);
     for encoded in requests {
         let decoded = Submission::decode(encoded).map_err(|undecoded| match undecoded {
             Undecoded::Refused(refusal) => refusal,
@@ -95,11 +98,14 @@ pub(super) async fn append(
         let journal = decoded.as_ref().map_or("", |request| request.journal.as_str());
         match journals.last_mut() {
             Some((last, count)) if last.as_str() == journal => *count += 1,
-            _ => journals.push((journal.to_owned(), 1)),
+            _ => {
+                journals.push((journal.to_owned(), 1));
+                asked = None;
+            }
         }
         let allowed = decoded.and_then(|request| {
             allow(&request)?;
-            if geo.is_none() && turn.is_some() {
+            if geo.is_none() && turn.is_some() && asked.replace(request.class()) != Some(request.class()) {
                 geo = geo_group(node, &request.journal, request.class());
             }
             // The first one has the call's own place.
@@ -107,7 +113,7 @@ pub(super) async fn append(
             places.push(needs_place.map(|at| at.spare_call().ok_or_else(too_many)).transpose()?);
             Ok(request)
         });
-        counts.push((is_first_node && allowed.is_ok()).then(|| CountedAppend::new(&node.metrics)));
+        counts.push((is_first_node && allowed.is_ok()).then(|| CountedAppend::since(&node.metrics, arrived)));
         many.push(allowed);
     }
     let room =

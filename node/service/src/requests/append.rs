@@ -20,7 +20,9 @@ use crate::replica::Replica;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
+use futures::poll;
 use tercet_ledger::conversion;
 use tercet_ledger::records::AS_WRITER;
 use tercet_proto::canonical::{EntryView, hidden_accounts};
@@ -468,6 +470,9 @@ async fn while_reachable(
     proposed: impl Future<Output = Proposed>,
 ) -> Proposed {
     let mut proposed = pin!(proposed);
+    if let Poll::Ready(done) = poll!(&mut proposed) {
+        return done;
+    }
     loop {
         if let Ok(done) = tokio::time::timeout(REQUEST_TIMEOUT, &mut proposed).await {
             return done;

@@ -8,9 +8,12 @@
 //! has booked.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures::poll;
 use tercet_proto::limits::MAX_REQUEST_BYTES;
 use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
@@ -218,7 +221,7 @@ async fn propose(
     let pending = group.propose_together(term, commands);
     let (count, mut answers) = (pending.len(), Vec::with_capacity(pending.len()));
     for (one, proposed) in requests.iter().zip(pending) {
-        let answer = async {
+        let mut answer = pin!(async {
             let proposed = while_reachable(group, &one.prepared, proposed).await;
             match into_answer(group, &one.request, proposed).await {
                 Local::Refused(refusal) => {
@@ -226,9 +229,14 @@ async fn propose(
                 }
                 answer => answer,
             }
-        };
+        });
         let late = |_| Local::Demoted("the leader waits for others".into());
-        let result = match timeout_at(deadline, answer).await.unwrap_or_else(late) {
+        // The outcomes of a bundle come together, so only the first needs a timer.
+        let answer = match poll!(&mut answer) {
+            Poll::Ready(answer) => answer,
+            Poll::Pending => timeout_at(deadline, answer).await.unwrap_or_else(late),
+        };
+        let result = match answer {
             Local::Done(appended) => Ended::Appended(appended),
             Local::Refused(refusal) => Ended::Refused(refusal.into_message()),
             Local::NotLeader => break,
