@@ -13,6 +13,7 @@ use tercet_proto::v1::posting::Side;
 
 use crate::house::house_name;
 use crate::participants::Banks;
+use crate::prefetch::named;
 use crate::records::FeeAccounts;
 
 const KEYS_IN_A_CALL: usize = 500;
@@ -86,10 +87,12 @@ pub(crate) async fn complete(
 ) -> Result<bool, ClientError> {
     let mut open = Vec::from_iter(lines.iter_mut().filter(|line| is_missing(line)).map(Lookup::new));
     let by_keys = async |batch: &mut [Lookup<'_>]| {
-        let request = request_by_keys(journal, batch);
-        let found = tokio::time::timeout(PATIENCE, client.find_entries(&request, &|_| {})).await;
+        let keys = batch.iter().map(|lookup| lookup.line.key.clone()).collect();
+        let dates = || batch.iter().map(|lookup| lookup.line.date.as_str());
+        let dates = [dates().min(), dates().max()].map(Option::unwrap_or_default);
+        let found = tokio::time::timeout(PATIENCE, named(client, journal, keys, dates)).await;
         let Ok(Ok(found)) = found else { return false };
-        answer_each(batch, &found.entries, banks);
+        answer_each(batch, &found, banks);
         true
     };
     let calls = stream::iter(open.chunks_mut(KEYS_IN_A_CALL)).map(&by_keys).buffer_unordered(CALLS_IN_FLIGHT);
@@ -121,19 +124,6 @@ impl<'a> Lookup<'a> {
         let other = stored.entry.as_ref().and_then(|entry| counterparty(entry, self.line, banks));
         self.line.counterparty = other.unwrap_or_default().to_owned();
         self.is_answered = true;
-    }
-}
-
-/// The dates are for nodes of 0.5.0, which ignore `by_name` and search.
-fn request_by_keys(journal: &str, batch: &[Lookup<'_>]) -> v1::FindEntriesRequest {
-    let dates = || batch.iter().map(|lookup| &lookup.line.date);
-    v1::FindEntriesRequest {
-        journal: journal.to_owned(),
-        references: batch.iter().map(|lookup| lookup.line.key.clone()).collect(),
-        by_name: true,
-        from_date: dates().min().cloned().unwrap_or_default(),
-        to_date: dates().max().cloned().unwrap_or_default(),
-        ..Default::default()
     }
 }
 

@@ -5,10 +5,41 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use futures::{StreamExt, TryStreamExt, stream};
+use tercet_proto::client::ClientError;
 use tercet_proto::limits::MAX_FIND_REFERENCES;
 use tercet_proto::v1;
 
 use crate::context::Journals;
+
+const CALLS_IN_FLIGHT: usize = 32;
+
+/// The entries that have one of these keys, or have claimed one of these UETRs. A node of 0.5.0 searches `dates` instead, from the first
+/// to the last, or its recent ones if they are empty.
+pub(crate) async fn named(
+    client: &dyn Journals,
+    journal: &str,
+    names: Vec<String>,
+    dates: [&str; 2],
+) -> Result<Vec<v1::StoredEntry>, ClientError> {
+    let look_up = async |references: Vec<String>| {
+        let (journal, [from_date, to_date]) = (journal.to_owned(), dates.map(str::to_owned));
+        let request = v1::FindEntriesRequest {
+            journal,
+            references,
+            by_name: true,
+            from_date,
+            to_date,
+            ..Default::default()
+        };
+        Ok::<_, ClientError>(client.find_entries(&request).await?.entries)
+    };
+    let (mut names, mut calls) = (names.into_iter().peekable(), Vec::new());
+    while names.peek().is_some() {
+        calls.push(look_up(names.by_ref().take(MAX_FIND_REFERENCES).collect()));
+    }
+    stream::iter(calls).buffered(CALLS_IN_FLIGHT).try_concat().await
+}
 
 /// What one journal had under some keys.
 #[derive(Debug, Default)]
@@ -17,16 +48,12 @@ pub struct Prefetched(HashMap<String, Option<v1::StoredEntry>>);
 impl Prefetched {
     /// Looks further keys up. The journal must have every rule, because a node of 0.5.0 would search its recent dates instead.
     pub async fn add(&mut self, client: &dyn Journals, journal: &str, keys: BTreeSet<String>) {
-        for keys in Vec::from_iter(keys).chunks(MAX_FIND_REFERENCES) {
-            let (journal, references) = (journal.to_owned(), keys.to_vec());
-            let request = v1::FindEntriesRequest { journal, references, by_name: true, ..Default::default() };
-            let Ok(found) = client.find_entries(&request).await else { return };
-            self.0.extend(request.references.into_iter().map(|key| (key, None)));
-            // A key may also be the UETR of another entry.
-            for stored in found.entries {
-                if let Some(place) = stored.entry.as_ref().and_then(|entry| self.0.get_mut(&entry.key)) {
-                    *place = Some(stored);
-                }
+        let Ok(found) = named(client, journal, keys.iter().cloned().collect(), [""; 2]).await else { return };
+        self.0.extend(keys.into_iter().map(|key| (key, None)));
+        // A key may also be the UETR of another entry.
+        for stored in found {
+            if let Some(place) = stored.entry.as_ref().and_then(|entry| self.0.get_mut(&entry.key)) {
+                *place = Some(stored);
             }
         }
     }

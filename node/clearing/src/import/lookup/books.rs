@@ -9,7 +9,6 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use tercet_ledger::identity::Origin;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::{ClientError, Found};
-use tercet_proto::limits::MAX_FIND_REFERENCES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::{Cause, Refusal};
 use tercet_proto::text::quote;
@@ -26,6 +25,7 @@ use crate::import::draft::calendar::{Calendar, date_text};
 use crate::import::draft::keys::{LAST_ATTEMPT, attempt_key};
 use crate::once::{self, is_refused_as};
 use crate::participants::Banks;
+use crate::prefetch;
 use crate::reservations::{Reservations, Reserved};
 
 /// So many look-ups are in flight at a time.
@@ -105,16 +105,7 @@ impl<'a> Books<'a> {
 
     /// The entries that have one of these keys, or have claimed one of these UETRs.
     pub(crate) async fn named(&self, names: Vec<String>) -> Result<Vec<v1::StoredEntry>, ClientError> {
-        let look_up = async |references: Vec<String>| {
-            let journal = self.journal.clone();
-            let request = v1::FindEntriesRequest { journal, references, by_name: true, ..Default::default() };
-            Ok::<_, ClientError>(self.client.find_entries(&request).await?.entries)
-        };
-        let (mut names, mut lookups) = (names.into_iter().peekable(), Vec::new());
-        while names.peek().is_some() {
-            lookups.push(look_up(names.by_ref().take(MAX_FIND_REFERENCES).collect()));
-        }
-        Ok(concurrently(lookups).await?.into_iter().flatten().collect())
+        prefetch::named(self.client, &self.journal, names, [""; 2]).await
     }
 
     /// Looks up the attempts of some keys, each up to the first that is free or has booked its transaction.
