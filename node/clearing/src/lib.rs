@@ -32,6 +32,7 @@ pub mod schedule;
 pub mod settle;
 #[allow(missing_docs)]
 pub mod signing;
+mod spool;
 pub mod statement;
 pub mod text;
 pub mod typed;

@@ -1,6 +1,8 @@
 //! Compares what a file says of an account with the journal's statement.
 //!
 //! Invariant: whatever the file states is compared, or the result says that it was not.
+//!
+//! Both sides are read in pieces. Memory holds an item of a fixed size for each line, and its texts lie in a [`Spool`].
 
 mod camt;
 mod columns;
@@ -11,9 +13,11 @@ mod error;
 mod facts;
 mod item;
 mod json;
+mod marks;
 mod names;
 mod pairs;
 mod posts;
+mod reconciled;
 mod rows;
 mod source;
 mod summary;
@@ -22,7 +26,7 @@ mod tests;
 mod totals;
 mod unchecked;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroU32;
 
 use tercet_iso20022::message::Direction;
@@ -34,14 +38,15 @@ use tokio::sync::OnceCell;
 
 use self::compare::{Books, compare};
 pub use self::compare::{ComparedBalance, Comparison, Difference};
-use self::details::{Details, Field};
+use self::details::Details;
 pub use self::details::{References, Texts};
 pub use self::error::FileError;
 pub use self::facts::Values;
-use self::item::{Claim, Source, shifted};
-pub use self::item::{Edge, Item, Kind, Mismatch, StatedBalance, money};
+use self::item::{Claim, Source, room_for, shifted};
+pub use self::item::{Edge, Item, Kind, Line, Mismatch, StatedBalance, money};
 pub use self::json::to_json;
 use self::names::Names;
+pub use self::reconciled::Reconciled;
 pub use self::source::Parsed;
 pub use self::unchecked::{Reason, Subject, Unchecked};
 use crate::amounts::minor_units;
@@ -50,11 +55,15 @@ use crate::failure::Failure;
 use crate::house::house_name;
 use crate::participants::Banks;
 use crate::records::Tie;
+use crate::spool::Spool;
 use crate::statement::{PAGE_LINES, never_posted};
 use crate::{Host, Notice};
 
 /// An entry that the period lacks is looked for so many days before and after it, to tell a wrong date from a missing entry.
 const NEARBY_DAYS: i64 = 7;
+
+/// The first and the last.
+type Dates = (BusinessDate, BusinessDate);
 
 /// What is to be compared.
 #[derive(Debug, Clone, Copy)]
@@ -74,22 +83,12 @@ pub struct Request<'a> {
     pub is_partial: bool,
 }
 
-/// The result of a reconciliation.
-#[derive(Debug)]
-pub struct Reconciled<'a> {
-    pub comparison: Comparison<'a>,
-    /// The dates of the journal that were compared.
-    pub period: v1::Period,
-    /// The seq of the first POST that lacks the references of its hold.
-    pub first_unread_hold: Option<u64>,
-}
-
 /// Why nothing was compared.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     File(#[from] FileError),
-    /// The cluster has refused a read, cannot be reached, or has no such account.
+    /// The cluster has refused a read, cannot be reached, or has no such account; or a temporary file has failed.
     #[error("{0}")]
     Cluster(Failure),
 }
@@ -119,26 +118,24 @@ pub async fn reconcile<T>(
 
     let today = BusinessDate::parse(&journal.business_date);
     let compared = source.currencies.clone();
-    let names_a_bank = |item| source.facts(item).any(|fact| matches!(fact.field, Field::Bank(_)));
-    let banks = source.items.iter().any(names_a_bank).then(OnceCell::new);
+    let banks = source.labels.has_bank().then(OnceCell::new);
     let fetch = Fetch { client, request, waiting, currencies: &currencies, today, compared, banks };
     let dates = source.items.iter().filter(|item| !item.is_outside).filter_map(|item| item.date);
-    let (mut books, period) = fetch.books(source.period(dates)).await?;
+    let dates = source.period(dates);
+    let mut books = Books { items: room_for(2 * source.items.len()), names, ..Books::default() };
+    let period = fetch.period(dates, &mut books).await?;
     // A list of another year has nothing in common with the journal either.
     source.is_about_other_banks &= !period.dates.is_empty();
-    books.names = names;
-    resolve_banks(&mut source, &mut books);
-    posts::merge(&source.items, &mut books.items);
-    let mut comparison = compare(&source, &books);
+    resolve_banks(&mut source, &mut books)?;
+    posts::merge(&source.items, &mut books.items, &books.spool)?;
+    let mut comparison = compare(&source, &books)?;
     if comparison.differences.iter().any(|difference| difference.kind == Kind::MissingInJournal) {
-        let nearby = fetch.nearby(&books).await?;
-        books.items.extend(nearby);
-        resolve_banks(&mut source, &mut books);
-        comparison = compare(&source, &books);
+        drop(comparison);
+        fetch.nearby(&mut books).await?;
+        resolve_banks(&mut source, &mut books)?;
+        comparison = compare(&source, &books)?;
     }
-    let is_unread = |item: &&Item| item.posting().is_some_and(|posting| posting.hold_unread);
-    let first_unread_hold = books.items.iter().find(is_unread).map(|item| item.at);
-    Ok(report(&Reconciled { comparison, period, first_unread_hold }))
+    Ok(report(&Reconciled { comparison, period, source: &source, books: &books }))
 }
 
 fn currency_of(currency: &v1::Currency) -> Option<CurrencySpec> {
@@ -176,7 +173,7 @@ async fn names(client: &Client, journal: &v1::Journal, request: Request<'_>) -> 
 }
 
 /// Gives each item the bank on its other side. In a journal that declares no accounts, only the postings tell which there are.
-fn resolve_banks(source: &mut Source, books: &mut Books) {
+fn resolve_banks(source: &mut Source, books: &mut Books) -> Result<(), Failure> {
     let mut numbers = HashMap::<String, Option<NonZeroU32>>::from([(String::new(), None)]);
     let mut number = |bank: &str| {
         numbers.get(bank).copied().unwrap_or_else(|| {
@@ -186,25 +183,28 @@ fn resolve_banks(source: &mut Source, books: &mut Books) {
         })
     };
     for item in &mut books.items {
-        if let Some(posting) = item.posting() {
+        if let Some(posting) = item.line(&books.spool)?.details.posting() {
             books.names.add(posting.counterparty, "");
             item.other_bank = number(books.names.owner(posting.counterparty));
         }
     }
     for item in &mut source.items {
-        item.other_bank = facts::other_bank(item, &source.labels, &books.names).and_then(&mut number);
+        let line = item.line(&source.spool)?;
+        item.other_bank = facts::other_bank(&line, &source.labels, &books.names).and_then(&mut number);
     }
+    Ok(())
 }
 
-fn item_of(line: &v1::StatementLine, currency: CurrencySpec) -> Result<Item, Failure> {
+fn item_of(line: &v1::StatementLine, currency: CurrencySpec, spool: &mut Spool) -> Result<Item, Failure> {
     let direction =
         if line.side() == v1::posting::Side::Debit { Direction::Debit } else { Direction::Credit };
-    Ok(Item {
+    let item = Item {
         date: BusinessDate::parse(&line.date),
         is_settlement: line.kind() == v1::entry::Kind::Settlement,
-        details: Details::posted(line, minor_units(&line.balance)?),
+        lacks_hold: line.hold_unread,
         ..Item::new(line.seq, direction, currency, line.amount.into())
-    })
+    };
+    Ok(item.with_details(&Details::posted(line, minor_units(&line.balance)?), spool))
 }
 
 /// Lets the request overrule the file.
@@ -239,11 +239,20 @@ struct Fetch<'a> {
 }
 
 impl Fetch<'_> {
-    /// The statement of these dates. None: the journal's business date.
-    async fn books(
+    /// Gives `books` the statement of these dates. None: the journal's business date.
+    async fn period(&self, dates: Option<Dates>, books: &mut Books) -> Result<v1::Period, Failure> {
+        let (period, opening) = self.add_statement(dates, books).await?;
+        let answered = BusinessDate::parse(&period.from_date).zip(BusinessDate::parse(&period.to_date));
+        (books.period, books.opening) = (dates.or(answered), opening);
+        Ok(period)
+    }
+
+    /// Adds the postings of these dates. Returns their period and its opening balances.
+    async fn add_statement(
         &self,
-        dates: Option<(BusinessDate, BusinessDate)>,
-    ) -> Result<(Books, v1::Period), Failure> {
+        dates: Option<Dates>,
+        books: &mut Books,
+    ) -> Result<(v1::Period, BTreeMap<[u8; 3], i128>), Failure> {
         let (from_date, to_date) =
             dates.map(|(from, to)| (from.to_string(), to.to_string())).unwrap_or_default();
         let (journal, account) = (self.request.journal.to_owned(), self.request.account.to_owned());
@@ -254,10 +263,10 @@ impl Fetch<'_> {
             (request.from_date, request.to_date) = (from_date.clone(), to_date.clone());
         }
         let mut page = self.client.statement_page(&request, self.waiting).await?;
-        let (mut period, mut books) = (page.period.take().unwrap_or_default(), Books::default());
+        let mut period = page.period.take().unwrap_or_default();
         loop {
             if !is_future {
-                self.add_items(page.lines, &mut books.items).await?;
+                self.add_items(page.lines, books).await?;
             }
             if page.next_page_token.is_empty() {
                 break;
@@ -269,21 +278,16 @@ impl Fetch<'_> {
         if is_future {
             period = v1::Period { from_date, to_date, dates: Vec::new(), ..period };
         }
-        let answered = BusinessDate::parse(&period.from_date).zip(BusinessDate::parse(&period.to_date));
-        books.period = dates.or(answered);
+        let mut balances = BTreeMap::new();
         for row in &page.closing {
             let opening = if is_future { &row.closing } else { &row.opening };
-            books.opening.insert(self.currency(&row.currency)?.code, minor_units(opening)?);
+            balances.insert(self.currency(&row.currency)?.code, minor_units(opening)?);
         }
-        Ok((books, period))
+        Ok((period, balances))
     }
 
     /// Adds the lines of a page, with the counterparties that a statement leaves out for entries with fees.
-    async fn add_items(
-        &self,
-        mut lines: Vec<v1::StatementLine>,
-        items: &mut Vec<Item>,
-    ) -> Result<(), Failure> {
+    async fn add_items(&self, mut lines: Vec<v1::StatementLine>, books: &mut Books) -> Result<(), Failure> {
         if let Some(banks) = self.banks.as_ref().filter(|_| lines.iter().any(is_missing)) {
             let read = async || {
                 let accounts = self.client.accounts(self.request.journal, None).await?;
@@ -295,7 +299,7 @@ impl Fetch<'_> {
         for line in lines {
             let currency = self.currency(&line.currency)?;
             let is_outside = self.compared.as_ref().is_some_and(|codes| !codes.contains(&currency.code));
-            items.push(Item { is_outside, ..item_of(&line, currency)? });
+            books.items.push(Item { is_outside, ..item_of(&line, currency, &mut books.spool)? });
         }
         Ok(())
     }
@@ -307,24 +311,18 @@ impl Fetch<'_> {
         })
     }
 
-    /// The postings of the days around the period.
-    async fn nearby(&self, books: &Books) -> Result<Vec<Item>, Failure> {
-        let Some((from, to)) = books.period else { return Ok(Vec::new()) };
-        let mut items = Vec::new();
+    /// Adds the postings of the days around the period.
+    async fn nearby(&self, books: &mut Books) -> Result<(), Failure> {
+        let Some((from, to)) = books.period else { return Ok(()) };
+        let within = books.items.len();
         for dates in
             [shifted(from, -NEARBY_DAYS).zip(shifted(from, -1)), shifted(to, 1).zip(shifted(to, NEARBY_DAYS))]
         {
             if dates.is_some_and(|(first, _)| Some(first) <= self.today) {
-                items.extend(
-                    self.books(dates)
-                        .await?
-                        .0
-                        .items
-                        .into_iter()
-                        .map(|item| Item { is_outside: true, ..item }),
-                );
+                self.add_statement(dates, books).await?;
             }
         }
-        Ok(items)
+        books.items[within..].iter_mut().for_each(|item| item.is_outside = true);
+        Ok(())
     }
 }

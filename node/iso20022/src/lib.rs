@@ -1,5 +1,6 @@
 //! The files that clearing reads and writes.
 
+pub mod input;
 pub mod message;
 pub mod read;
 pub mod table;

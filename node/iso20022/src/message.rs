@@ -320,8 +320,6 @@ pub struct AccountReport {
     pub to: Option<StatedDate>,
     /// Its balances.
     pub balances: Vec<Balance>,
-    /// The indexes of its entries among the transactions of the message.
-    pub transactions: std::ops::Range<usize>,
 }
 
 /// A balance of a camt.053.

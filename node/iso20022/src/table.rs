@@ -48,6 +48,8 @@ pub use payments::{PAYMENT_COLUMNS, Payment, Payments};
 pub use rows::{Row, Table};
 pub use warning::Warning;
 
+use crate::input::Input;
+
 /// The largest CSV file.
 pub const MAX_CSV_BYTES: usize = 256 << 20;
 
@@ -87,6 +89,22 @@ pub fn read_whole_payments(
 pub fn read(file: &[u8], columns: &[Column], options: &Options) -> Result<Table, TableError> {
     let (table, faults) = read_table(file, columns, options)?;
     faults.into_result().map(|()| table)
+}
+
+/// What [`read`] gives for a CSV file, without holding that. None: only [`read`] can tell, as of a workbook and of most refusals.
+#[must_use]
+pub fn read_in_pieces(
+    input: &Input,
+    columns: &[Column],
+    options: &Options,
+) -> Option<Result<Table, TableError>> {
+    let head = input.head().ok()?;
+    if input.len() > MAX_CSV_BYTES as u64 || head.starts_with(b"PK") || format::unread(&head).is_some() {
+        return None;
+    }
+    let wanted = header::wanted(columns, options).ok()?;
+    let (table, faults) = delimited::read_in_pieces(input, &wanted, options)?.finish();
+    Some(faults.into_result().map(|()| table))
 }
 
 fn read_table(file: &[u8], columns: &[Column], options: &Options) -> Result<(Table, Faults), TableError> {

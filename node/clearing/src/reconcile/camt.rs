@@ -4,15 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tercet_iso20022::message::{Balance, Message, MessageType, StatedDate, minor_units};
-use tercet_iso20022::read::statement::{Element, Report, outline};
+use tercet_iso20022::message::{Balance, MessageType, StatedDate, minor_units};
+use tercet_iso20022::read::statement::{Element, Entries, Report, Statements};
 use tercet_iso20022::write::xml::account_id;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 
 use super::entry;
 use super::error::FileError;
-use super::error::{at_line, unreadable};
-use super::item::{Claim, Edge, Item, Source, StatedBalance, shifted, signed, widened};
+use super::error::at_line;
+use super::item::{Claim, Edge, Item, Source, StatedBalance, room_for, shifted, signed, widened};
 use super::names::{Names, Party};
 use super::summary::{self, Tally};
 use super::unchecked::{Reason, Unchecked};
@@ -49,10 +49,10 @@ impl Pages {
 /// The balances at each end of a date, by currency.
 type Balances = BTreeMap<([u8; 3], BusinessDate, Edge), Vec<StatedBalance>>;
 
-pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) -> Result<Source, FileError> {
-    let outline = outline(messages).map_err(unreadable)?;
-    let values = || outline.reports.iter().map(|report| report.values);
-    if outline.reports.is_empty() {
+pub(super) fn read(file: &Statements, names: &Names, known: &[CurrencySpec]) -> Result<Source, FileError> {
+    let reports = Vec::from_iter(file.reports());
+    let values = || reports.iter().map(|report| report.values);
+    if reports.is_empty() {
         return Err(FileError::NoStatement);
     }
     let by_name = values().find(|report| report.name == names.account).map(|report| &*report.account);
@@ -61,11 +61,12 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
         Some(account) => (account, false),
         None => names.choose(&found)?,
     };
-    let mut source = Source { claim: Claim::Notification, ..Source::default() };
+    let count = reports.iter().filter(|it| it.values.account == account).map(|it| it.entry_count).sum();
+    let mut source = Source { items: room_for(count), claim: Claim::Notification, ..Source::default() };
     if is_renamed {
         source.rename(account, names);
     }
-    for (name, line) in &outline.others {
+    for (name, line) in file.others() {
         // Anything else is a whole message or report of another kind.
         let add = if *name == "SplmtryData" { Unchecked::add } else { Unchecked::add_doubt };
         add(&mut source.unchecked, Reason::NotRead, name, *line, "");
@@ -75,18 +76,19 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
     let (mut read, mut statements) = (Vec::new(), BTreeMap::<_, Pages>::new());
     // A message's pages may hold statements of several accounts.
     let mut of_messages = Pages::default();
-    for report in &outline.reports {
+    let mut entries = file.entries()?;
+    for report in &reports {
         let values = report.values;
         add_page(&mut of_messages, report.header.find("MsgPgntn"));
         if values.account != account {
-            source.unchecked.add(Reason::OtherAccount, report.element.name, values.line, &values.account);
+            source.unchecked.add(Reason::OtherAccount, &report.element.name, values.line, &values.account);
             continue;
         }
         if report.message.kind == MessageType::Camt053 {
             source.claim = Claim::Statement;
         }
         let first = source.items.len();
-        let tally = add_entries(&mut source, report, known)?;
+        let tally = add_entries(&mut source, &mut entries, report, known)?;
         let items = &source.items[first..];
         let (from, to) = stated_period(report, items)?;
         is_period_whole &= from.is_some() && to.is_some();
@@ -124,7 +126,7 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
         if [report.values.from, report.values.to].into_iter().all(|end| date_in(report, end).is_some()) {
             report.element.take("FrToDt");
         }
-        for element in [&report.header, &report.element] {
+        for element in [report.header, report.element] {
             IDENTIFYING.iter().filter_map(|name| element.find(name)).for_each(Element::mark);
             entry::add_unread(&mut source, element);
         }
@@ -140,7 +142,7 @@ pub(super) fn read(messages: &[Message], names: &Names, known: &[CurrencySpec]) 
     Ok(source)
 }
 
-fn add_page(pages: &mut Pages, pagination: Option<&Element<'_>>) {
+fn add_page(pages: &mut Pages, pagination: Option<&Element>) {
     let Some((pagination, number)) =
         pagination.and_then(|one| Some((one, one.find("PgNb")?.text.parse().ok()?)))
     else {
@@ -153,16 +155,20 @@ fn add_page(pages: &mut Pages, pagination: Option<&Element<'_>>) {
     }
 }
 
-fn add_entries(source: &mut Source, report: &Report<'_>, known: &[CurrencySpec]) -> Result<Tally, FileError> {
+fn add_entries(
+    source: &mut Source,
+    entries: &mut Entries<'_>,
+    report: &Report<'_>,
+    known: &[CurrencySpec],
+) -> Result<Tally, FileError> {
     let mut tally = Tally::default();
-    for one in report.entries() {
-        let (element, transactions) = one.map_err(unreadable)?;
-        let side = entry::direction(&element);
+    entries.each(report, |element, transactions| {
+        let side = entry::direction(element);
         let amount =
             element.find("Amt").zip(side).and_then(|(amount, side)| entry::amount(amount, side, known));
-        tally.add(side, amount, transactions.len(), entry::is_booked(&transactions));
-        entry::add(source, report.message, &element, &transactions, known)?;
-    }
+        tally.add(side, amount, transactions.len(), entry::is_booked(transactions));
+        entry::add(source, report.message, element, transactions, known)
+    })?;
     Ok(tally)
 }
 

@@ -1,29 +1,65 @@
-//! Lists the differences between a file and the journal. It is pure.
+//! Lists the differences between a file and the journal.
 //!
 //! Invariants: one cause is one difference, so a balance is not listed for what is listed already. There is no difference only if all
 //! balances agree, and each item that is compared has an equal counterpart.
 
 use std::collections::{BTreeMap, HashSet};
 
-use tercet_iso20022::message::Direction;
 use tercet_proto::canonical::BusinessDate;
 
-use super::details::{References, Texts};
 use super::facts::{Finding, Values, findings};
 use super::item::Kind;
-use super::item::{Claim, Edge, Item, Mismatch, Source, StatedBalance};
+use super::item::{Claim, Edge, Item, Line, Mismatch, Source, StatedBalance};
+use super::marks::{Mark, Marks};
 use super::names::Names;
 use super::pairs::Pairs;
 use super::unchecked::{Reason, Unchecked};
+use crate::failure::Failure;
+use crate::spool::Spool;
 
 /// A difference in an item. At least one side has it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Difference<'a> {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
     pub kind: Kind,
-    pub file: Option<&'a Item>,
-    pub journal: Option<&'a Item>,
+    pub file: Option<Line>,
+    pub journal: Option<Line>,
     /// What differs, where the items do not show it.
-    pub values: Option<Values<'a>>,
+    pub values: Option<Values>,
+}
+
+impl Difference {
+    /// The direction of its items, as reports name it.
+    #[must_use]
+    pub fn side(&self) -> &'static str {
+        self.file.as_ref().or(self.journal.as_ref()).map_or("", |line| line.side())
+    }
+}
+
+/// The same without any text, because every item may differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Listed<'a> {
+    pub(super) kind: Kind,
+    file: Option<&'a Item>,
+    journal: Option<&'a Item>,
+    /// Which of the pair's [`findings`] has its values.
+    finding: Option<u16>,
+}
+
+impl Listed<'_> {
+    pub(super) fn with_texts(&self, source: &Source, books: &Books) -> Result<Difference, Failure> {
+        let file = self.file.map(|item| item.line(&source.spool)).transpose()?;
+        let journal = self.journal.map(|item| item.line(&books.spool)).transpose()?;
+        let values =
+            self.finding.zip(file.as_ref().zip(journal.as_ref())).and_then(|(at, (file, journal))| {
+                match *findings(source, file, journal, &books.names).get(usize::from(at))? {
+                    Finding::Differs(_, Values { name, file, journal }) => {
+                        Some(Values { name, file: file.to_owned(), journal: journal.to_owned() })
+                    }
+                    Finding::Unchecked(..) => None,
+                }
+            });
+        Ok(Difference { kind: self.kind, file, journal, values })
+    }
 }
 
 /// A balance on both sides.
@@ -47,10 +83,11 @@ impl ComparedBalance {
 }
 
 /// The journal's side.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(super) struct Books {
     /// The postings of the period, and perhaps those of the dates around it.
     pub(super) items: Vec<Item>,
+    pub(super) spool: Spool,
     /// The first and last date of the period.
     pub(super) period: Option<(BusinessDate, BusinessDate)>,
     /// The balances at its beginning.
@@ -63,7 +100,7 @@ pub(super) struct Books {
 pub struct Comparison<'a> {
     /// The pairs that agree.
     pub matched: u64,
-    pub differences: Vec<Difference<'a>>,
+    pub(super) differences: Vec<Listed<'a>>,
     pub balances: Vec<ComparedBalance>,
     /// Those that are differences.
     pub mismatches: Vec<&'a Mismatch>,
@@ -91,30 +128,20 @@ impl Comparison<'_> {
 }
 
 /// What two items share if one repeats the other. Without a UETR, a reference may come again on another date.
-#[derive(PartialEq, Eq, Hash)]
-struct Identity<'a> {
-    money: (Direction, [u8; 3], i128),
-    references: References<'a>,
-    key_and_place: Option<[&'a str; 2]>,
-    date: Option<BusinessDate>,
-}
-
-fn identity(item: &Item) -> Option<Identity<'_>> {
-    let Texts { references, key, place, .. } = item.texts();
-    let is_bare = references.strongest().is_none();
-    (!is_bare || !key.is_empty() || !place.is_empty()).then_some(Identity {
-        money: (item.direction, item.currency.code, item.amount),
-        references,
-        key_and_place: is_bare.then_some([key, place]),
-        date: item.date.filter(|_| references.uetr.is_empty()),
-    })
+fn identity(item: &Item) -> Option<Mark> {
+    let Marks { uetr, transaction_id, end_to_end_id, key, place, .. } = item.marks;
+    let is_bare = item.marks.strongest_reference().is_none();
+    let names = if is_bare { [key, place, None] } else { [uetr, transaction_id, end_to_end_id] };
+    let (money, date) =
+        ((item.direction, item.currency.code, item.amount), item.date.filter(|_| uetr.is_none()));
+    (names != [None; 3]).then(|| Mark::new((money, is_bare, names, date)))
 }
 
 /// The identities that both a paired item and one that is left over have. Usually few are left over.
 fn repeated<'a>(
     paired: impl Iterator<Item = &'a Item>,
     left_over: impl Iterator<Item = &'a Item>,
-) -> HashSet<Identity<'a>> {
+) -> HashSet<Mark> {
     let wanted: HashSet<_> = left_over.filter_map(identity).collect();
     paired
         .take_while(|_| !wanted.is_empty())
@@ -124,7 +151,7 @@ fn repeated<'a>(
 }
 
 /// How two counterparts differ.
-fn kinds(file: &Item, journal: &Item) -> impl Iterator<Item = Kind> {
+fn kinds(file: &Line, journal: &Line) -> impl Iterator<Item = Kind> {
     let (own, other) = (file.texts().references, journal.texts().references);
     let shared = [(own.uetr, other.uetr), (own.transaction_id, other.transaction_id)];
     let strongest = shared.into_iter().find(|(own, other)| !own.is_empty() && !other.is_empty());
@@ -138,13 +165,14 @@ fn kinds(file: &Item, journal: &Item) -> impl Iterator<Item = Kind> {
 }
 
 /// Compares them.
-pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a> {
+pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Result<Comparison<'a>, Failure> {
     let pairs = Pairs::match_items(&source.items, &books.items);
     let each =
         || source.items.iter().zip(&pairs.of_file).map(|(item, at)| (item, at.map(|at| &books.items[at])));
     let paired = || each().filter_map(|(item, other)| Some((item, other?)));
     let mut result = Comparison { unchecked: source.unchecked.clone(), ..Comparison::default() };
-    let difference = |kind, file, journal| Difference { kind, file, journal, values: None };
+    let difference = |kind, file, journal| Listed { kind, file, journal, finding: None };
+    let mut of_running_balances = Vec::new();
     // For each item of the file, whether it is compared and agrees.
     let mut agrees = vec![false; source.items.len()];
 
@@ -156,20 +184,23 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
                 result.left_out_of_file += 1
             }
             Some(other) => {
-                let before = result.differences.len();
-                result
-                    .differences
-                    .extend(kinds(item, other).map(|kind| difference(kind, Some(item), Some(other))));
-                for finding in findings(source, item, other, &books.names) {
+                let (stated, posted) = (item.line(&source.spool)?, other.line(&books.spool)?);
+                let (before, of_pair) =
+                    (result.differences.len(), |kind| difference(kind, Some(item), Some(other)));
+                result.differences.extend(kinds(&stated, &posted).map(of_pair));
+                for (at, finding) in (0..).zip(findings(source, &stated, &posted, &books.names)) {
                     match finding {
-                        Finding::Differs(kind, values) => result.differences.push(Difference {
-                            values: Some(values),
-                            ..difference(kind, Some(item), Some(other))
-                        }),
+                        Finding::Differs(kind, _) => {
+                            result.differences.push(Listed { finding: Some(at), ..of_pair(kind) })
+                        }
                         Finding::Unchecked(reason, name, text) => {
                             result.unchecked.add(reason, name, item.at, text)
                         }
                     }
+                }
+                let has_other_balance = stated.balance().is_some_and(|own| Some(own) != posted.balance());
+                if has_other_balance && !item.is_outside && result.differences.is_empty() {
+                    of_running_balances.push(of_pair(Kind::RunningBalance));
                 }
                 *agrees = result.differences.len() == before;
                 result.matched += u64::from(*agrees);
@@ -216,12 +247,7 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
     add_mismatches(&mut result, source, &agrees);
     // Any other difference may have moved all running balances behind it.
     if result.count() == 0 {
-        let differs =
-            |(item, other): &(&Item, &Item)| item.balance().is_some_and(|own| Some(own) != other.balance());
-        let wrong = paired().filter(|(item, _)| !item.is_outside).filter(differs);
-        result
-            .differences
-            .extend(wrong.map(|(item, other)| difference(Kind::RunningBalance, Some(item), Some(other))));
+        result.differences = of_running_balances;
         result.matched -= result.differences.len() as u64;
     }
     for (reason, what, count) in [
@@ -235,7 +261,7 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
     ] {
         result.unchecked.add_count(reason, what, count);
     }
-    result
+    Ok(result)
 }
 
 /// Whether a file without entries of the account says that there are none, and the journal has none that the file could have listed.
@@ -320,9 +346,10 @@ fn balances(source: &Source, books: &Books, has_differences: bool) -> Vec<Compar
 
 #[cfg(test)]
 mod tests {
+    use tercet_iso20022::message::Direction;
     use tercet_proto::canonical::CurrencySpec;
 
-    use super::super::details::{Details, Labels};
+    use super::super::details::{Details, Labels, References, Texts};
     use super::*;
 
     const CNY: CurrencySpec = CurrencySpec { code: *b"CNY", digits: 2 };
@@ -333,7 +360,8 @@ mod tests {
 
     /// Items such as `-100 5 u/t/e`: the amount, the day in January, and UETR, TxId, end-to-end id and place. A `~` marks one outside of
     /// the period, and a `!` a settlement.
-    fn items(text: &str) -> Vec<Item> {
+    fn items(text: &str, balance: Option<i128>) -> (Vec<Item>, Spool) {
+        let mut spool = Spool::default();
         let item = |(at, text): (u64, &str)| {
             let words: Vec<&str> = text.split_whitespace().collect();
             let (amount, ids): (i128, Vec<&str>) = (words[0].parse().unwrap(), words[2].split('/').collect());
@@ -343,21 +371,30 @@ mod tests {
                 Texts { references, place: ids.get(3).copied().unwrap_or_default(), ..Texts::default() };
             Item {
                 date: words[1].parse().ok().map(day),
-                details: Details::stated(texts, None, &[], &mut Labels::default()),
                 is_outside: words.contains(&"~"),
                 is_settlement: words.contains(&"!"),
                 ..Item::new(at, direction, CNY, amount.abs())
             }
+            .with_details(&Details::stated(texts, balance, &[], &mut Labels::default()), &mut spool)
         };
-        (1..).zip(text.split_terminator(',')).map(item).collect()
+        ((1..).zip(text.split_terminator(',')).map(item).collect(), spool)
+    }
+
+    fn source(text: &str, balance: Option<i128>) -> Source {
+        let (items, spool) = items(text, balance);
+        Source { items, spool, ..Source::default() }
+    }
+
+    fn books(text: &str, balance: Option<i128>) -> Books {
+        let (items, spool) = items(text, balance);
+        Books { items, spool, ..Books::default() }
     }
 
     /// Each difference with its line and seq.
     fn listed(source: &Source, journal: &str) -> String {
         let period = source.period(source.items.iter().filter_map(|item| item.date));
-        let books =
-            Books { items: items(journal), period, opening: [(CNY.code, 1_000)].into(), ..Books::default() };
-        let result = compare(source, &books);
+        let books = Books { period, opening: [(CNY.code, 1_000)].into(), ..books(journal, None) };
+        let result = compare(source, &books).unwrap();
         let at = |item: Option<&Item>| item.map_or(0, |item| item.at);
         let of_items = result
             .differences
@@ -408,7 +445,7 @@ mod tests {
             ("1 5 /t/", "2 6 /t/ ~", "MissingInJournal 1 0"),
             ("1 5 /t/ ~, 1 6 /t/, 7 7 /x/ ~", "1 6 /t/", ""),
         ] {
-            let source = Source { items: items(file), ..Source::default() };
+            let source = source(file, None);
             assert_eq!(listed(&source, journal), expected, "{file} against {journal}");
         }
     }
@@ -423,7 +460,7 @@ mod tests {
             (Claim::Notification, "-4 5 ///3-0", "Amount 1 3"),
             (Claim::Part, "1 5 a//", ""),
         ] {
-            let source = Source { items: items(file), claim, ..Source::default() };
+            let source = Source { claim, ..source(file, None) };
             assert_eq!(listed(&source, "1 5 a//, 2 5 b//, -3 5 ///3-0 !"), expected, "{claim:?} {file}");
         }
     }
@@ -450,29 +487,15 @@ mod tests {
                 amount,
             };
             let balances = places.into_iter().zip(amounts).map(balance).collect();
-            let source = Source {
-                items: items(file),
-                balances,
-                from: Some(day(5)),
-                to: Some(day(6)),
-                ..Source::default()
-            };
+            let source = Source { balances, from: Some(day(5)), to: Some(day(6)), ..source(file, None) };
             assert_eq!(listed(&source, whole), expected, "{file} {amounts:?}");
         }
     }
 
     #[test]
     fn a_running_balance_is_listed_if_all_else_agrees() {
-        let with = |balance| {
-            let item = items("1 5 a//").remove(0);
-            vec![Item {
-                details: Details::stated(item.texts(), Some(balance), &[], &mut Labels::default()),
-                ..item
-            }]
-        };
-        let (source, books) =
-            (Source { items: with(2), ..Source::default() }, Books { items: with(1), ..Books::default() });
-        let result = compare(&source, &books);
+        let (source, books) = (source("1 5 a//", Some(2)), books("1 5 a//", Some(1)));
+        let result = compare(&source, &books).unwrap();
         assert_eq!(
             (result.matched, result.count(), result.differences[0].kind),
             (0, 1, Kind::RunningBalance)

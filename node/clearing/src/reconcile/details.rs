@@ -1,4 +1,4 @@
-//! The texts of an item, packed into one allocation, because a reconciliation holds every item of both sides. Pure.
+//! The texts of an item, packed into one record, because a reconciliation keeps every item of both sides. Pure.
 //!
 //! The bytes are the six [`Texts`], the running balance, and then a file's facts or the journal's [`Posting`]. A number has seven bits in
 //! each byte, and a text follows its length. A fact or a posting only points to a text that is one of the six.
@@ -24,12 +24,6 @@ pub struct References<'a> {
     pub uetr: &'a str,
     pub transaction_id: &'a str,
     pub end_to_end_id: &'a str,
-}
-
-impl<'a> References<'a> {
-    pub(super) fn strongest(&self) -> Option<&'a str> {
-        [self.uetr, self.transaction_id, self.end_to_end_id].into_iter().find(|text| !text.is_empty())
-    }
 }
 
 /// The texts by which an item finds its counterpart.
@@ -114,6 +108,10 @@ pub(super) enum Role {
 pub(super) struct Labels(Vec<(Field, &'static str)>);
 
 impl Labels {
+    pub(super) fn has_bank(&self) -> bool {
+        self.0.iter().any(|(field, _)| matches!(field, Field::Bank(_)))
+    }
+
     fn number(&mut self, fact: &Fact) -> usize {
         let label = (fact.field, fact.name);
         self.0.iter().position(|known| *known == label).unwrap_or_else(|| {
@@ -125,7 +123,7 @@ impl Labels {
 
 /// All of an item that has no fixed size.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Details(Box<[u8]>);
+pub(super) struct Details(pub(super) Vec<u8>);
 
 /// What follows the balance.
 const FACTS: u8 = 0;
@@ -144,7 +142,7 @@ impl Details {
             packer.number(labels.number(fact) as u128);
             packer.text(&fact.text);
         }
-        packer.finish()
+        Self(packer.bytes)
     }
 
     /// Those of the journal's item.
@@ -180,7 +178,7 @@ impl Details {
         ] {
             packer.text(text);
         }
-        packer.finish()
+        Self(packer.bytes)
     }
 
     pub(super) fn texts(&self) -> Texts<'_> {
@@ -283,11 +281,6 @@ impl<'a> Packer<'a> {
         self.number((TEXTS + text.len()) as u128);
         self.bytes.extend(text.as_bytes());
     }
-
-    /// It copies, because a block that shrinks may keep its size.
-    fn finish(self) -> Details {
-        Details(self.bytes.as_slice().into())
-    }
 }
 
 /// Reads what a [`Packer`] has written. Behind the end, numbers are 0 and texts are empty.
@@ -361,7 +354,7 @@ mod tests {
             assert!(details.facts(&labels).map(|fact| (fact.field, fact.name, fact.text)).eq(facts));
             assert!(details.0.len() < 2 * long.len() + 50, "the key is held once");
         }
-        assert!(size_of::<Item>() <= 64);
+        assert!(size_of::<Item>() <= 112);
     }
 
     #[test]

@@ -62,17 +62,17 @@ pub(super) fn currency(code: &str, known: &[CurrencySpec]) -> Option<CurrencySpe
     known.iter().find(|known| known.code == code.as_bytes()).copied().or_else(|| CurrencySpec::of_iso(code))
 }
 
-pub(super) fn direction(parent: &Element<'_>) -> Option<Direction> {
+pub(super) fn direction(parent: &Element) -> Option<Direction> {
     Direction::of_code(&parent.find("CdtDbtInd")?.text)
 }
 
-pub(super) fn amount(element: &Element<'_>, direction: Direction, known: &[CurrencySpec]) -> Option<Money> {
+pub(super) fn amount(element: &Element, direction: Direction, known: &[CurrencySpec]) -> Option<Money> {
     let currency = currency(&element.currency, known)?;
     Some((currency, signed(direction, minor_units(&element.text, currency.digits).ok()?.into())))
 }
 
 /// The names of an agent, a party or an account, the surest first.
-pub(super) fn take_names<'e>(element: &'e Element<'_>) -> Vec<&'e str> {
+pub(super) fn take_names(element: &Element) -> Vec<&str> {
     let inner = ["FinInstnId", "Agt/FinInstnId", "Pty"].into_iter().find_map(|path| element.find(path));
     let ids = [
         "BICFI",
@@ -90,7 +90,7 @@ pub(super) fn take_names<'e>(element: &'e Element<'_>) -> Vec<&'e str> {
 }
 
 /// Names what is left of an element.
-pub(super) fn add_unread(source: &mut Source, element: &Element<'_>) {
+pub(super) fn add_unread(source: &mut Source, element: &Element) {
     element.for_each_unread(&mut |parent, child| {
         source.unchecked.add(Reason::NotRead, &format!("{parent}/{}", child.name), child.line, child.value());
     });
@@ -103,7 +103,7 @@ pub(super) fn is_booked(transactions: &[Transaction<'_>]) -> bool {
 pub(super) fn add(
     source: &mut Source,
     message: &Message,
-    entry: &Element<'_>,
+    entry: &Element,
     transactions: &[Transaction<'_>],
     known: &[CurrencySpec],
 ) -> Result<(), FileError> {
@@ -135,12 +135,13 @@ pub(super) fn add(
         let references =
             References { uetr: one.uetr, transaction_id: one.tx_id, end_to_end_id: one.end_to_end_id };
         let texts = Texts { references, place: one.servicer_reference, ..Texts::default() };
-        source.items.push(Item {
+        let details = Details::stated(texts, None, &facts, &mut source.labels);
+        let item = Item {
             date: one.date,
-            details: Details::stated(texts, None, &facts, &mut source.labels),
             has_roles: true,
             ..Item::new(one.line.into(), direction, amount.currency, amount.minor_units.into())
-        });
+        };
+        source.items.push(item.with_details(&details, &mut source.spool));
     }
     entry.take("BookgDt");
     entry.find("Sts").filter(|status| status.value() == "BOOK").inspect(|status| status.mark());
@@ -158,7 +159,7 @@ pub(super) fn add(
     Ok(())
 }
 
-fn take_facts(message: &Message, parent: &Element<'_>, paths: &[(&str, &'static str, Field)]) -> Vec<Fact> {
+fn take_facts(message: &Message, parent: &Element, paths: &[(&str, &'static str, Field)]) -> Vec<Fact> {
     let fact = |&(path, name, field): &(&str, &'static str, Field)| {
         let text = parent.take(path)?.value();
         let date =
@@ -169,7 +170,7 @@ fn take_facts(message: &Message, parent: &Element<'_>, paths: &[(&str, &'static 
     paths.iter().filter_map(fact).collect()
 }
 
-fn take_detail(message: &Message, detail: &Element<'_>) -> Vec<Fact> {
+fn take_detail(message: &Message, detail: &Element) -> Vec<Fact> {
     for path in ["Refs/UETR", "Refs/TxId", "Refs/EndToEndId"] {
         detail.take(path);
     }
@@ -198,27 +199,26 @@ fn shown((currency, amount): Money) -> String {
 }
 
 /// Takes the amounts and counts of an entry that can be compared with each other. Returns those that differ, with both values.
-fn amounts<'e, 'a>(
-    entry: &'e Element<'a>,
-    details: &[&'e Element<'a>],
+fn amounts<'e>(
+    entry: &'e Element,
+    details: &[&'e Element],
     is_split: bool,
     known: &[CurrencySpec],
-) -> Vec<(&'e Element<'a>, String, String)> {
+) -> Vec<(&'e Element, String, String)> {
     let side = direction(entry);
-    let of =
-        |parent: &Element<'_>, path: &str| amount(parent.find(path)?, direction(parent).or(side)?, known);
+    let of = |parent: &Element, path: &str| amount(parent.find(path)?, direction(parent).or(side)?, known);
     // The amount that the reader takes for a detail.
-    let own_path = |detail: &Element<'_>| {
+    let own_path = |detail: &Element| {
         let booked = entry.find("Amt").map(|amount| &amount.currency);
         let paths =
             ["Amt", "AmtDtls/TxAmt/Amt"].into_iter().filter_map(|path| Some((path, detail.find(path)?)));
         paths.min_by_key(|(_, amount)| Some(&amount.currency) != booked).map_or("Amt", |(path, _)| path)
     };
-    let own = |detail: &Element<'_>| of(detail, own_path(detail));
+    let own = |detail: &Element| of(detail, own_path(detail));
     let (total, of_details) = (of(entry, "Amt"), sum(details.iter().map(|detail| own(detail))));
     let groups: Vec<_> = entry.all("NtryDtls").collect();
     let count =
-        |group: &Element<'_>| group.find("Btch/NbOfTxs").and_then(|count| count.text.parse::<usize>().ok());
+        |group: &Element| group.find("Btch/NbOfTxs").and_then(|count| count.text.parse::<usize>().ok());
     // One detail may be an excerpt of a batch, or lack the charges. Some banks fill its amount with 0.
     let is_excerpt =
         !is_split && groups.iter().any(|group| count(group).is_some_and(|count| count > details.len()));

@@ -17,6 +17,12 @@ pub enum FileError {
     NoSuchAccount { account: String, found: Vec<String> },
 }
 
+impl From<tercet_iso20022::read::FileError> for FileError {
+    fn from(error: tercet_iso20022::read::FileError) -> Self {
+        unreadable(error)
+    }
+}
+
 fn quote_all(names: &[String]) -> String {
     names.iter().map(|name| quote(name)).collect::<Vec<_>>().join(", ")
 }

@@ -8,7 +8,7 @@ use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1::entry::Kind as EntryKind;
 
 use super::details::{Fact, Field, Labels, Posting, Role, Texts};
-use super::item::{Item, Kind, Source};
+use super::item::{Kind, Line, Source};
 use super::names::{Names, Party};
 use super::unchecked::Reason;
 
@@ -30,16 +30,16 @@ impl<'a> Fact<&'a str> {
 
 /// A value on both sides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Values<'a> {
+pub struct Values<Text = String> {
     pub name: &'static str,
-    pub file: &'a str,
-    pub journal: &'a str,
+    pub file: Text,
+    pub journal: Text,
 }
 
 /// A fact that does not plainly agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Finding<'a> {
-    Differs(Kind, Values<'a>),
+    Differs(Kind, Values<&'a str>),
     /// With its name and its text.
     Unchecked(Reason, &'static str, &'a str),
 }
@@ -52,7 +52,7 @@ pub(super) const fn opposite(direction: Direction) -> Direction {
 }
 
 /// The bank on the other side of a file's item, if the journal knows it.
-pub(super) fn other_bank<'a>(item: &Item, labels: &Labels, names: &'a Names) -> Option<&'a str> {
+pub(super) fn other_bank<'a>(item: &Line, labels: &Labels, names: &'a Names) -> Option<&'a str> {
     let side = opposite(item.direction);
     let facts = |role| item.details.facts(labels).filter(move |fact| fact.field == Field::Bank(role));
     let texts =
@@ -63,15 +63,15 @@ pub(super) fn other_bank<'a>(item: &Item, labels: &Labels, names: &'a Names) -> 
 /// `file` is an item of `source`.
 pub(super) fn findings<'a>(
     source: &'a Source,
-    file: &'a Item,
-    journal: &'a Item,
+    file: &'a Line,
+    journal: &'a Line,
     names: &'a Names,
 ) -> Vec<Finding<'a>> {
-    let posting = journal.posting();
+    let posting = journal.details.posting();
     let is_reversal = posting.is_some_and(|posting| posting.kind == EntryKind::Reversal);
     let mut found = references(file.texts(), journal.texts(), source.has_own_ids || is_reversal);
     let Some(posting) = posting else { return found };
-    let facts = Vec::from_iter(source.facts(file));
+    let facts = Vec::from_iter(file.details.facts(&source.labels));
     let sides = |own| {
         let mut found = banks(&facts, own, &names.own, names);
         found.extend(banks(&facts, opposite(own), posting.counterparty, names));
@@ -144,7 +144,7 @@ fn banks<'a>(facts: &[Fact<&'a str>], side: Direction, account: &'a str, names: 
 
 fn other<'a>(
     fact: Fact<&'a str>,
-    journal: &Item,
+    journal: &Line,
     posting: &Posting<'_>,
     names: &Names,
 ) -> Option<Finding<'a>> {

@@ -1,7 +1,7 @@
 //! The two sides of a reconciliation, in one form.
 
 use std::num::NonZeroU32;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 use serde::Serialize;
 use tercet_iso20022::message::Direction;
@@ -9,12 +9,15 @@ use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::money::format_amount;
 use tercet_proto::text::quote;
 
-use super::details::{Details, Fact, Labels, Posting, Texts};
+use super::details::{Details, Labels, Texts};
+use super::marks::Marks;
 use super::names::Names;
 use super::unchecked::{Reason, Unchecked};
+use crate::failure::Failure;
+use crate::spool::{Place, Spool};
 
-/// A debit or credit of the account, in the file or in the journal.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A debit or credit of the account, in the file or in the journal. Its texts lie in the spool of its side.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Item {
     /// Its line in the file, or its seq in the journal.
     pub at: u64,
@@ -31,7 +34,10 @@ pub struct Item {
     pub(super) other_bank: Option<NonZeroU32>,
     /// Its facts name a debtor and a creditor, and not who pays and who is paid. In a return, these differ.
     pub has_roles: bool,
-    pub(super) details: Details,
+    /// It is a POST of the journal that lacks the references of its hold.
+    pub(super) lacks_hold: bool,
+    pub(super) marks: Marks,
+    pub(super) record: Place,
 }
 
 impl Item {
@@ -55,10 +61,51 @@ impl Item {
             is_outside: false,
             other_bank: None,
             has_roles: false,
-            details: Details::default(),
+            lacks_hold: false,
+            marks: Marks::default(),
+            record: Place::default(),
         }
     }
 
+    /// Gives it its texts.
+    pub(super) fn with_details(self, details: &Details, spool: &mut Spool) -> Self {
+        Self { marks: Marks::new(details), record: spool.add(&details.0), ..self }
+    }
+
+    /// Fetches them again.
+    pub(super) fn line(&self, spool: &Spool) -> Result<Line, Failure> {
+        Ok(Line { item: *self, details: Details(spool.get(self.record)?) })
+    }
+
+    /// What it adds to the balance.
+    pub(super) fn net(&self) -> i128 {
+        signed(self.direction, self.amount)
+    }
+}
+
+/// Makes room for so many items if it can. Unused room takes no memory, while growing would hold the items twice.
+pub(super) fn room_for(count: usize) -> Vec<Item> {
+    let mut items = Vec::new();
+    _ = items.try_reserve_exact(count);
+    items
+}
+
+/// An item with its texts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Line {
+    item: Item,
+    pub(super) details: Details,
+}
+
+impl Deref for Line {
+    type Target = Item;
+
+    fn deref(&self) -> &Item {
+        &self.item
+    }
+}
+
+impl Line {
     /// Its references, its key and its place.
     #[must_use]
     pub fn texts(&self) -> Texts<'_> {
@@ -69,21 +116,6 @@ impl Item {
     #[must_use]
     pub fn balance(&self) -> Option<i128> {
         self.details.balance()
-    }
-
-    /// What else the journal says of it.
-    pub(super) fn posting(&self) -> Option<Posting<'_>> {
-        self.details.posting()
-    }
-
-    /// The key of its hold, if it is a POST of the journal.
-    pub(super) fn hold_key(&self) -> Option<&str> {
-        self.posting()?.hold_key
-    }
-
-    /// What it adds to the balance.
-    pub(super) fn net(&self) -> i128 {
-        signed(self.direction, self.amount)
     }
 }
 
@@ -137,9 +169,10 @@ pub(super) enum Claim {
 }
 
 /// What a file says of one account.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(super) struct Source {
     pub(super) items: Vec<Item>,
+    pub(super) spool: Spool,
     pub(super) labels: Labels,
     pub(super) balances: Vec<StatedBalance>,
     pub(super) claim: Claim,
@@ -161,11 +194,6 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// What else the file says of one of its items.
-    pub(super) fn facts<'a>(&'a self, item: &'a Item) -> impl Iterator<Item = Fact<&'a str>> {
-        item.details.facts(&self.labels)
-    }
-
     /// Says that the file's only account has another name.
     pub(super) fn rename(&mut self, account: &str, names: &Names) {
         self.warnings.push(format!(

@@ -3,16 +3,17 @@
 use serde_json::{Value, json};
 use tercet_iso20022::write::decimal;
 use tercet_proto::canonical::CurrencySpec;
-use tercet_proto::v1;
 
-use super::compare::{ComparedBalance, Comparison, Difference};
-use super::item::{Item, Kind, Mismatch};
+use super::compare::{ComparedBalance, Difference};
+use super::item::{Kind, Line, Mismatch};
+use super::reconciled::Reconciled;
+use crate::failure::Failure;
 
 fn amount_json(amount: i128, currency: CurrencySpec) -> Value {
     json!({ "amount": decimal(amount, currency.digits.into()), "minor_units": amount.to_string() })
 }
 
-fn item_json(item: &Item, kind: Kind, place: &str) -> Value {
+fn item_json(item: &Line, kind: Kind, place: &str) -> Value {
     let mut fields = amount_json(item.amount, item.currency);
     fields[place] = item.at.into();
     fields["currency"] = item.currency.code_text().into();
@@ -45,15 +46,18 @@ fn balance_json(one: &ComparedBalance) -> Value {
     })
 }
 
-/// One JSON object.
-#[must_use]
-pub fn to_json(result: &Comparison<'_>, account: &str, period: &v1::Period) -> String {
-    let of_item = |one: &Difference<'_>| {
+/// The text of one JSON object, in pieces.
+pub fn to_json<'a>(
+    reconciled: &'a Reconciled<'a>,
+    account: &str,
+) -> impl Iterator<Item = Result<String, Failure>> + use<'a> {
+    let Reconciled { comparison: result, period, .. } = reconciled;
+    let of_item = |one: Difference| {
         let mut fields = json!({
             "kind": one.kind,
-            "side": one.file.or(one.journal).map(Item::side),
-            "file": one.file.map(|item| item_json(item, one.kind, "line")),
-            "journal": one.journal.map(|item| item_json(item, one.kind, "seq")),
+            "side": one.side(),
+            "file": one.file.as_ref().map(|item| item_json(item, one.kind, "line")),
+            "journal": one.journal.as_ref().map(|item| item_json(item, one.kind, "seq")),
         });
         if let Some(values) = one.values {
             fields["field"] = values.name.into();
@@ -68,14 +72,11 @@ pub fn to_json(result: &Comparison<'_>, account: &str, period: &v1::Period) -> S
     };
     let mismatches = result.mismatches.iter().map(of_mismatch);
     let balances = result.balances.iter().filter(|one| one.is_difference).map(balance_json);
-    let differences: Vec<String> = result
-        .differences
-        .iter()
-        .map(of_item)
-        .chain(mismatches)
-        .chain(balances)
-        .map(|one| one.to_string())
-        .collect();
+    let differences =
+        reconciled.differences().map(move |one| one.map(of_item)).chain(mismatches.chain(balances).map(Ok));
+    let differences = differences
+        .enumerate()
+        .map(|(at, one)| one.map(|one| format!("{}{one}", if at > 0 { "," } else { "" })));
     let rest = json!({
         "account": account,
         "from_date": period.from_date,
@@ -89,6 +90,6 @@ pub fn to_json(result: &Comparison<'_>, account: &str, period: &v1::Period) -> S
         "left_out_of_journal": result.left_out_of_journal,
         "balances": result.balances.iter().map(balance_json).collect::<Vec<_>>(),
     });
-    // As values, many differences would take far more memory than as text.
-    format!(r#"{{"differences":[{}],{}"#, differences.join(","), &rest.to_string()[1..])
+    let (head, rest) = (r#"{"differences":["#.to_owned(), format!("],{}", &rest.to_string()[1..]));
+    [Ok(head)].into_iter().chain(differences).chain([Ok(rest)])
 }

@@ -5,8 +5,8 @@
 
 use std::hash::{BuildHasher, Hash, RandomState};
 
-use super::details::Texts;
 use super::item::Item;
+use super::marks::{Mark, Marks};
 
 /// What two items must share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,43 +68,40 @@ enum Side {
 
 impl Link {
     /// The texts to share. None: the item cannot be linked like this.
-    fn texts(self, item: &Item, side: Side) -> Option<[&str; 4]> {
-        let Texts { references: ids, key, place, other_reference } = item.texts();
-        let is_bare = ids.strongest().is_none();
-        let one = |text| (!str::is_empty(text)).then_some([text, "", "", ""]);
-        let may_be_post =
-            || if side == Side::File { ids.end_to_end_id.is_empty() } else { item.hold_key().is_some() };
+    fn texts(self, item: &Item, side: Side) -> Option<[Option<Mark>; 4]> {
+        let Marks { uetr, transaction_id, end_to_end_id, key, place, other } = item.marks;
+        let is_bare = item.marks.strongest_reference().is_none();
+        let two = |first: Option<Mark>, second| first.map(|_| [first, second, None, None]);
+        let one = |text| two(text, None);
+        let may_be_post = if side == Side::File { end_to_end_id.is_none() } else { other.is_some() };
         match self {
-            Self::PostKey | Self::PostPlace | Self::HoldKey | Self::UnnamedPost if !may_be_post() => None,
+            Self::PostKey | Self::PostPlace | Self::HoldKey | Self::UnnamedPost if !may_be_post => None,
             Self::PostKey => one(key),
             Self::PostPlace => one(place),
-            Self::HoldKey if side == Side::File => one(key).or(one(other_reference)),
-            Self::HoldKey => one(item.hold_key()?),
-            Self::UnnamedPost => {
-                (is_bare && other_reference.is_empty() || side == Side::Journal).then_some([""; 4])
-            }
-            Self::All => Some([ids.uetr, ids.transaction_id, ids.end_to_end_id, key]),
-            Self::UetrAndTransactionId => one(ids.uetr).map(|_| [ids.uetr, ids.transaction_id, "", ""]),
-            Self::UetrAndEndToEndId => one(ids.uetr).map(|_| [ids.uetr, ids.end_to_end_id, "", ""]),
-            Self::Other(_) if side == Side::File => one(other_reference).filter(|_| is_bare),
-            Self::Other(at) => one([ids.uetr, ids.transaction_id, ids.end_to_end_id, key][at]),
-            Self::Uetr => one(ids.uetr),
-            Self::BothIds => one(ids.transaction_id).map(|_| [ids.transaction_id, ids.end_to_end_id, "", ""]),
-            Self::TransactionId => one(ids.transaction_id),
-            Self::EndToEndId => one(ids.end_to_end_id),
+            Self::HoldKey if side == Side::File => one(key.or(other)),
+            Self::HoldKey => one(other),
+            Self::UnnamedPost => (is_bare && other.is_none() || side == Side::Journal).then_some([None; 4]),
+            Self::All => Some([uetr, transaction_id, end_to_end_id, key]),
+            Self::UetrAndTransactionId => two(uetr, transaction_id),
+            Self::UetrAndEndToEndId => two(uetr, end_to_end_id),
+            Self::Other(_) if side == Side::File => one(other).filter(|_| is_bare),
+            Self::Other(at) => one([uetr, transaction_id, end_to_end_id, key][at]),
+            Self::Uetr => one(uetr),
+            Self::BothIds => two(transaction_id, end_to_end_id),
+            Self::TransactionId => one(transaction_id),
+            Self::EndToEndId => one(end_to_end_id),
             Self::Key => one(key).filter(|_| is_bare || side == Side::File),
             Self::Place => one(place).filter(|_| is_bare || side == Side::File),
-            Self::Nothing => is_bare.then_some([""; 4]),
+            Self::Nothing => is_bare.then_some([None; 4]),
         }
     }
 
     /// A bit for each stronger reference that the item has. If two items that are left over both have one, it differs.
     fn stronger(self, item: &Item) -> u8 {
-        let ids = item.texts().references;
-        let uetr = u8::from(!ids.uetr.is_empty());
+        let uetr = u8::from(item.marks.uetr.is_some());
         match self {
             Self::BothIds | Self::TransactionId => uetr,
-            Self::EndToEndId => uetr | u8::from(!ids.transaction_id.is_empty()) << 1,
+            Self::EndToEndId => uetr | u8::from(item.marks.transaction_id.is_some()) << 1,
             _ => 0,
         }
     }

@@ -1,4 +1,4 @@
-//! A bank may book as one what the journal has as several entries: the POSTs of a hold, or the shares of a return of them. Pure.
+//! A bank may book as one what the journal has as several entries: the POSTs of a hold, or the shares of a return of them.
 //!
 //! Invariant: only entries of one date are merged, so the sum of each date stays the same.
 
@@ -6,11 +6,14 @@ use std::collections::{HashMap, HashSet};
 
 use tercet_ledger::payment::is_given;
 
+use super::details::Posting;
 use super::item::Item;
+use super::marks::Mark;
+use crate::failure::Failure;
+use crate::spool::Spool;
 
 /// What the parts of one payment or one return have in common beside their payment's reference: the hold, or the return's id and message.
-fn whole(item: &Item) -> Option<[&str; 3]> {
-    let posting = item.posting()?;
+fn whole(posting: Posting<'_>) -> Option<[&str; 3]> {
     if let Some(hold) = posting.hold_key {
         return Some([posting.strongest_reference, hold, ""]);
     }
@@ -19,29 +22,27 @@ fn whole(item: &Item) -> Option<[&str; 3]> {
 }
 
 /// The names by which a file may call a payment.
-fn names(item: &Item) -> [&str; 4] {
-    let ids = item.texts().references;
-    [ids.uetr, ids.transaction_id, ids.end_to_end_id, item.hold_key().unwrap_or_default()]
+fn names(Item { marks, .. }: &Item) -> impl Iterator<Item = Mark> + use<> {
+    [marks.uetr, marks.transaction_id, marks.end_to_end_id, marks.other].into_iter().flatten()
 }
 
-/// Merges such parts if the file has their reference with their sum on that date, and not with the amounts of all of them.
-pub(super) fn merge(file: &[Item], journal: &mut Vec<Item>) {
-    let mut payments = HashMap::<_, Vec<usize>>::new();
+/// Merges such parts if the file has their reference with their sum on that date, and not with the amounts of all of them. `spool` is
+/// the journal's.
+pub(super) fn merge(file: &[Item], journal: &mut Vec<Item>, spool: &Spool) -> Result<(), Failure> {
+    let mut payments = Vec::new();
     for (at, item) in journal.iter().enumerate() {
-        let Some(whole) = whole(item) else { continue };
-        let payment = (whole, item.date, item.direction, item.currency.code, item.other_bank);
-        payments.entry(payment).or_default().push(at);
+        let line = item.line(spool)?;
+        let Some(whole) = line.details.posting().and_then(whole) else { continue };
+        payments
+            .push((Mark::new((whole, item.date, item.direction, item.currency.code, item.other_bank)), at));
     }
-    let divided: Vec<Vec<usize>> = payments.into_values().filter(|parts| parts.len() > 1).collect();
-    if divided.is_empty() {
-        return;
-    }
-    let wanted: HashSet<&str> = divided.iter().flatten().flat_map(|at| names(&journal[*at])).collect();
+    payments.sort_unstable();
+    let divided = || payments.chunk_by(|one, next| one.0 == next.0).filter(|parts| parts.len() > 1);
+    let wanted: HashSet<Mark> = divided().flatten().flat_map(|(_, at)| names(&journal[*at])).collect();
     let mut stated = HashMap::<_, Vec<i128>>::new();
     for item in file {
-        let texts = item.texts();
-        let reference = texts.references.strongest().unwrap_or(texts.other_reference);
-        if wanted.contains(reference) {
+        let reference = item.marks.strongest_reference().or(item.marks.other);
+        if let Some(reference) = reference.filter(|reference| wanted.contains(reference)) {
             stated
                 .entry((reference, item.date, item.direction, item.currency.code))
                 .or_default()
@@ -49,10 +50,11 @@ pub(super) fn merge(file: &[Item], journal: &mut Vec<Item>) {
         }
     }
     let mut is_merged = vec![false; journal.len()];
-    for parts in divided {
+    for parts in divided() {
+        let parts = Vec::from_iter(parts.iter().map(|(_, at)| *at));
         let Some((&last, others)) = parts.split_last() else { continue };
         let (item, sum) = (&journal[last], parts.iter().map(|at| journal[*at].amount).sum::<i128>());
-        let amounts = names(item).into_iter().filter(|name| !name.is_empty()).find_map(|name| {
+        let amounts = names(item).find_map(|name| {
             [item.date, None]
                 .into_iter()
                 .find_map(|date| stated.get(&(name, date, item.direction, item.currency.code)))
@@ -65,4 +67,5 @@ pub(super) fn merge(file: &[Item], journal: &mut Vec<Item>) {
     }
     let mut is_merged = is_merged.into_iter();
     journal.retain(|_| is_merged.next() == Some(false));
+    Ok(())
 }

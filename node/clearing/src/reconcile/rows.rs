@@ -14,7 +14,7 @@ use super::details::{Details, Fact, Field, References, Role, Texts};
 use super::error::FileError;
 use super::error::{at_line, unreadable};
 use super::facts::opposite;
-use super::item::{Claim, Edge, Item, Source, StatedBalance, widened};
+use super::item::{Claim, Edge, Item, Source, StatedBalance, room_for, widened};
 use super::names::Names;
 use super::totals;
 use super::unchecked::Reason;
@@ -59,7 +59,12 @@ pub(super) fn read(
         table.rows().filter(|_| !has_banks).map(|row| row.text(ACCOUNT)).filter(|name| !name.is_empty());
     let (account, is_renamed) = names.choose(&found.collect())?;
     let claim = if has_banks { Claim::Payments } else { Claim::Statement };
-    let source = Source { claim, has_own_ids: !is_statement(table), ..Source::default() };
+    let source = Source {
+        items: room_for(table.len()),
+        claim,
+        has_own_ids: !is_statement(table),
+        ..Source::default()
+    };
     let is_plain_debit = |row: Row<'_>| row.amount(DEBIT, totals::DIGITS).is_ok_and(|debit| debit > Some(0));
     let has_signed_debits = is_split && !table.rows().any(is_plain_debit);
     let mut reading =
@@ -196,13 +201,10 @@ impl Reading<'_> {
         };
         for direction in directions {
             let facts = facts(row, direction, self.has_banks);
-            let item = Item {
-                date: Some(date),
-                details: Details::stated(texts, balance, &facts, &mut self.source.labels),
-                ..Item::new(row.line().into(), direction, currency, size)
-            };
+            let details = Details::stated(texts, balance, &facts, &mut self.source.labels);
+            let item = Item { date: Some(date), ..Item::new(row.line().into(), direction, currency, size) };
             self.name_the_rest(row, &item);
-            self.source.items.push(item);
+            self.source.items.push(item.with_details(&details, &mut self.source.spool));
         }
         Ok(())
     }
@@ -259,7 +261,7 @@ impl Reading<'_> {
             (MARK, Reason::Unclear, side_in(row, MARK) == Some(item.direction)),
             (ACCOUNT, Reason::NotRead, is_own_account),
             (TYPE, Reason::NotRead, row.text(TYPE).eq_ignore_ascii_case("entry")),
-            (BALANCE, Reason::NotInJournal, item.balance().is_some()),
+            (BALANCE, Reason::NotInJournal, is_statement(self.table)),
             (VALUE_DATE, Reason::NotRead, row.date(VALUE_DATE).is_ok()),
             (DESCRIPTION, Reason::NotInJournal, false),
         ] {

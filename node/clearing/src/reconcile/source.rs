@@ -2,8 +2,9 @@
 //!
 //! Invariant: a malformed entry of the account refuses the file. Errors name the line, but not the file.
 
-use tercet_iso20022::message::Message;
-use tercet_iso20022::read::{Form, read_xml_in};
+use tercet_iso20022::input::Input;
+use tercet_iso20022::read::statement::Statements;
+use tercet_iso20022::read::{self, Cause, Form, read_statements};
 use tercet_iso20022::table::{self, DecimalMark, Options, Table, TableError};
 use tercet_proto::canonical::CurrencySpec;
 
@@ -20,37 +21,45 @@ const OWN_HEADER: &str = "\u{feff}type,account,currency,date,seq,";
 /// A file that is readable as a whole.
 #[derive(Debug)]
 pub enum Parsed {
-    Xml(Vec<Message>),
+    Xml(Statements),
     /// With whether it has a debit and a credit column in place of an amount.
     Table(Box<Table>, bool),
 }
 
 impl Parsed {
-    pub fn parse(bytes: Vec<u8>, mut options: Options) -> Result<Self, FileError> {
-        if Form::of(&bytes) == Form::Xml {
-            let mut messages = read_xml_in(bytes, options.encoding).map_err(unreadable)?;
-            messages.iter_mut().for_each(|message| message.set_zone(options.zone.clone()));
-            return match messages.iter().find(|message| !message.kind.is_camt()) {
-                Some(other) => {
-                    Err(at_line(other.line, &format!("this is a {}, no camt.053 or camt.054", other.kind)))
+    pub fn parse(input: Input, mut options: Options) -> Result<Self, FileError> {
+        let (is_xml, is_own) = {
+            let head = input.head().map_err(|error| unreadable(Cause::from(error)))?;
+            (Form::of(&head) == Form::Xml, head.starts_with(OWN_HEADER.as_bytes()))
+        };
+        if is_xml {
+            let mut file = read_statements(input, options.encoding)?;
+            for message in file.messages_mut() {
+                if !message.kind.is_camt() {
+                    let what = format!("this is a {}, no camt.053 or camt.054", message.kind);
+                    return Err(at_line(message.line, &what));
                 }
-                None => Ok(Self::Xml(messages)),
-            };
+                message.set_zone(options.zone.clone());
+            }
+            return Ok(Self::Xml(file));
         }
-        let is_own = bytes.starts_with(OWN_HEADER.as_bytes());
         options.decimal_mark = options.decimal_mark.or(is_own.then_some(DecimalMark::Point));
         let read = |is_split| {
-            let table = table::read(&bytes, &columns(is_own, is_split), &options)?;
-            Ok(Self::Table(Box::new(table), is_split))
+            let columns = columns(is_own, is_split);
+            let table = match table::read_in_pieces(&input, &columns, &options) {
+                Some(table) => table,
+                None => table::read(&read::bytes_of(&input)?, &columns, &options),
+            };
+            Ok::<_, FileError>(table.map(|table| Self::Table(Box::new(table), is_split)))
         };
         let lacks = |error: &TableError| match error {
             TableError::NoHeader { missing, .. } => missing.len(),
             _ => 0,
         };
-        match read(false) {
+        match read(false)? {
             // The refusal is that of the form which the file is closer to.
             Err(first) if lacks(&first) > 0 => {
-                read(true).map_err(|second| if lacks(&second) < lacks(&first) { second } else { first })
+                read(true)?.map_err(|second| if lacks(&second) < lacks(&first) { second } else { first })
             }
             result => result,
         }
@@ -60,13 +69,13 @@ impl Parsed {
     /// What it says of the account. `known` are the journal's currencies.
     pub(super) fn source(self, names: &Names, known: &[CurrencySpec]) -> Result<Source, FileError> {
         match self {
-            Self::Xml(mut messages) => {
-                for message in &mut messages {
+            Self::Xml(mut file) => {
+                for message in file.messages_mut() {
                     message.allow_currencies(known);
                     // A missing MsgId does not matter here, and would hide the faults of entries.
                     message.fault = None;
                 }
-                camt::read(&messages, names, known)
+                camt::read(&file, names, known)
             }
             Self::Table(table, is_split) => rows::read(&table, is_split, names, known),
         }
@@ -85,19 +94,18 @@ mod tests {
     fn read_in(text: &str, zone: &str) -> String {
         let options = Options { zone: zone.parse().ok(), ..Options::default() };
         let names = super::super::names::example();
-        let source = match Parsed::parse(text.into(), options).and_then(|file| file.source(&names, &[])) {
-            Ok(source) => source,
-            Err(error) => return error.to_string(),
-        };
+        let source =
+            match Parsed::parse(Vec::from(text).into(), options).and_then(|file| file.source(&names, &[])) {
+                Ok(source) => source,
+                Err(error) => return error.to_string(),
+            };
         let (from, to) = source.period(source.items.iter().filter_map(|item| item.date)).unwrap();
         let mut words = vec![format!("{}-{}", from.number() % 100, to.number() % 100)];
         words.extend(source.balances.iter().map(|one| format!("{:?}={}", one.edge, one.amount)));
-        words.extend(
-            source
-                .items
-                .iter()
-                .map(|item| format!("{}:{}", item.texts().references.strongest().unwrap_or(""), item.net())),
-        );
+        for item in &source.items {
+            let line = item.line(&source.spool).unwrap();
+            words.push(format!("{}:{}", line.texts().references.transaction_id, item.net()));
+        }
         words.join(" ")
     }
 

@@ -64,7 +64,7 @@ impl Tally {
 }
 
 /// Takes the figures of a summary that can be compared, and returns those that neither its page nor all pages give.
-pub(super) fn compare(summary: &Element<'_>, page: &Tally, pages: &Tally) -> Vec<Mismatch> {
+pub(super) fn compare(summary: &Element, page: &Tally, pages: &Tally) -> Vec<Mismatch> {
     let digits = match Vec::from_iter(&pages.currencies)[..] {
         [] => Some(4),
         [only] => only.map(|currency| currency.digits),
@@ -78,7 +78,7 @@ pub(super) fn compare(summary: &Element<'_>, page: &Tally, pages: &Tally) -> Vec
             scopes()
                 .map(|both| both[sides.clone()].iter().fold(Figures::default(), |sum, one| sum.plus(*one)))
         };
-        let mut check = |element: &Element<'_>, stated: i128, digits: u8, found: Vec<i128>| {
+        let mut check = |element: &Element, stated: i128, digits: u8, found: Vec<i128>| {
             element.mark();
             if !found.contains(&stated) {
                 let [stated, found] = [stated, found[0]].map(|figure| decimal(figure, digits.into()));
@@ -93,7 +93,7 @@ pub(super) fn compare(summary: &Element<'_>, page: &Tally, pages: &Tally) -> Vec
                 });
             }
         };
-        let figure = |element: &Element<'_>, digits| minor_units(&element.text, digits).ok().map(i128::from);
+        let figure = |element: &Element, digits| minor_units(&element.text, digits).ok().map(i128::from);
         if let Some((element, count)) = totals.find("NbOfNtries").and_then(|one| Some((one, figure(one, 0)?)))
         {
             check(element, count, 0, sums().flat_map(|sum| [sum.entries, sum.transactions]).collect());

@@ -11,7 +11,8 @@ fn books() -> Books {
 
 /// The same, with another id and amount of the payment to `C`.
 fn books_with_second(id: &str, amount: i64) -> Books {
-    let line = |seq, id: &str, side: v1::posting::Side, amount, other: &str, kind: v1::entry::Kind| {
+    let mut spool = Spool::default();
+    let mut line = |seq, id: &str, side: v1::posting::Side, amount, other: &str, kind: v1::entry::Kind| {
         let line = v1::StatementLine {
             seq,
             date: "2026-01-05".into(),
@@ -24,7 +25,7 @@ fn books_with_second(id: &str, amount: i64) -> Books {
             references: Some(v1::References { transaction_id: id.into(), ..Default::default() }),
             ..Default::default()
         };
-        item_of(&line, CurrencySpec::of_iso("CNY").unwrap()).unwrap()
+        item_of(&line, CurrencySpec::of_iso("CNY").unwrap(), &mut spool).unwrap()
     };
     let (debit, payment) = (v1::posting::Side::Debit, v1::entry::Kind::Payment);
     let items = vec![
@@ -32,23 +33,30 @@ fn books_with_second(id: &str, amount: i64) -> Books {
         line(2, id, debit, amount, "C", payment),
         line(3, "R1", v1::posting::Side::Credit, 3_000, "B", v1::entry::Kind::Reversal),
     ];
-    Books { items, names: names::example(), ..Books::default() }
+    Books { items, spool, names: names::example(), ..Books::default() }
 }
 
 /// The kinds of the differences, and after a bar what was not compared. The file need not have every posting.
 fn verdict_on(mut books: Books, text: &str, claim: Claim) -> String {
     let known = [CurrencySpec::of_iso("CNY").unwrap()];
-    let read =
-        Parsed::parse(text.into(), Options::default()).and_then(|file| file.source(&books.names, &known));
+    let read = Parsed::parse(Vec::from(text).into(), Options::default())
+        .and_then(|file| file.source(&books.names, &known));
     let mut source = match read {
         Ok(source) => Source { claim, ..source },
         Err(error) => return error.to_string(),
     };
-    books.items.retain(|item| text.contains(item.texts().references.transaction_id));
-    resolve_banks(&mut source, &mut books);
-    let result = compare(&source, &books);
+    books
+        .items
+        .retain(|item| text.contains(item.line(&books.spool).unwrap().texts().references.transaction_id));
+    resolve_banks(&mut source, &mut books).unwrap();
+    let comparison = compare(&source, &books).unwrap();
+    let result = Reconciled { comparison, period: v1::Period::default(), source: &source, books: &books };
     let json: serde_json::Value =
-        serde_json::from_str(&to_json(&result, "A", &v1::Period::default())).unwrap();
+        serde_json::from_str(&to_json(&result, "A").collect::<Result<String, _>>().unwrap()).unwrap();
+    for one in json["differences"].as_array().unwrap().iter().filter(|one| one["kind"] == "counterparty") {
+        let [name, stated] = [&one["field"], &one["file"]["value"]].map(|text| text.as_str().unwrap());
+        assert!(!name.is_empty() && text.contains(stated) && one["journal"]["value"].is_string(), "{one}");
+    }
     let list = |name: &str, field: &str| {
         json[name]
             .as_array()
@@ -94,7 +102,7 @@ fn detail(id: &str, inner: &str) -> String {
 #[test]
 fn a_bank_without_payments_agrees_only_with_rows_that_are_certainly_between_other_banks() {
     let payment = books().items.remove(0);
-    let settlement = Item { is_settlement: true, ..payment.clone() };
+    let settlement = Item { is_settlement: true, ..payment };
     // The banks of each row, the journal's posting, the file's claim, and whether they agree.
     for (rows, posting, claim, agrees) in [
         ("B,C", None, Claim::Payments, true),
@@ -110,11 +118,11 @@ fn a_bank_without_payments_agrees_only_with_rows_that_are_certainly_between_othe
     ] {
         let lines = rows.split_whitespace().map(|banks| format!("2026-01-05,{banks},1,CNY\n"));
         let text = format!("date,from,to,amount,currency\n{}", String::from_iter(lines));
-        let books = Books { items: Vec::from_iter(posting.cloned()), ..books() };
-        let read =
-            Parsed::parse(text.into(), Options::default()).and_then(|file| file.source(&books.names, &[]));
+        let books = Books { items: Vec::from_iter(posting.copied()), ..books() };
+        let read = Parsed::parse(Vec::from(text).into(), Options::default())
+            .and_then(|file| file.source(&books.names, &[]));
         let source = Source { claim, ..read.unwrap() };
-        let result = compare(&source, &books);
+        let result = compare(&source, &books).unwrap();
         assert_eq!(result.count() == 0 && !result.is_vacuous(), agrees, "{rows} {claim:?}");
     }
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use tercet_clearing::Notice;
 use tercet_clearing::overrides::{Doubt, Overrides};
 use tercet_clearing::reconcile::{self, Comparison, Error, FileError, Parsed, Reason, Reconciled, Request};
-use tercet_iso20022::read::load;
+use tercet_iso20022::read::open;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
@@ -26,7 +26,7 @@ use crate::common::doubted::stop_unless;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{check_period, progress, unread_holds};
 use crate::common::once::parse_date;
-use crate::common::output::{counted, even_unread, notify, print, printable, warn_if_odd};
+use crate::common::output::{Lines, counted, even_unread, notify, printable, warn_if_odd};
 
 /// Arguments of `tercet reconcile`.
 #[derive(Debug, Args)]
@@ -122,8 +122,8 @@ pub(crate) async fn reconcile(client: Client, args: ReconcileArgs) -> Result<(),
     check_period(args.from.as_deref(), args.to.as_deref())?;
     let overrides = args.anyway.given()?;
     warn_if_odd(&args.account);
-    let bytes = load(&args.file).map_err(|error| args.in_file(Failure::input(error.to_string())))?;
-    let file = Parsed::parse(bytes, args.table.options()).map_err(|error| args.in_file(error.into()))?;
+    let input = open(&args.file).map_err(|error| args.in_file(Failure::input(error.to_string())))?;
+    let file = Parsed::parse(input, args.table.options()).map_err(|error| args.in_file(error.into()))?;
 
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     if let Some(code) = args.currency {
@@ -141,12 +141,11 @@ pub(crate) async fn reconcile(client: Client, args: ReconcileArgs) -> Result<(),
 
 /// Prints the result, and gives it its exit code.
 fn conclude(reconciled: &Reconciled<'_>, args: &ReconcileArgs, overrides: &Overrides) -> Result<(), Failure> {
-    let Reconciled { comparison: result, period, first_unread_hold } = reconciled;
+    let Reconciled { comparison: result, period, .. } = reconciled;
     let in_file = |failure| args.in_file(failure);
     let mut doubts = tell_of_rest(result, period, args.partial);
-    doubts.extend(first_unread_hold.map(unread_holds));
-    let write = if args.json { reconcile::to_json } else { report::text };
-    even_unread(print(&write(result, &args.account, period)))?;
+    doubts.extend(reconciled.first_unread_hold().map(unread_holds));
+    even_unread(print(reconciled, args))?;
     let unread =
         if doubts.is_empty() { String::new() } else { format!("; not compared: {}", doubts.join("; ")) };
     match result.count() {
@@ -164,6 +163,20 @@ fn conclude(reconciled: &Reconciled<'_>, args: &ReconcileArgs, overrides: &Overr
             counted(count, "difference", "differences") + &unread,
         ))),
     }
+}
+
+fn print(reconciled: &Reconciled<'_>, args: &ReconcileArgs) -> Result<(), Failure> {
+    let mut out = Lines::new();
+    if args.json {
+        for piece in reconcile::to_json(reconciled, &args.account) {
+            out.writer().write_all(piece?.as_bytes())?;
+        }
+        out.line("")?;
+    } else {
+        report::write_differences(out.writer(), reconciled)?;
+        out.line(&report::summary(&reconciled.comparison, &args.account, &reconciled.period))?;
+    }
+    out.flush()
 }
 
 /// Tells of the details that were not compared, and returns the parts that may hold payments.

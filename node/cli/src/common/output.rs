@@ -6,7 +6,7 @@
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use comfy_table::{Cell, CellAlignment, Table, presets};
+use comfy_table::{Cell, CellAlignment, ColumnConstraint, Table, Width, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
 use tercet_proto::text::quote;
@@ -58,6 +58,11 @@ impl Lines {
         self.0.write_all(text.as_bytes())?;
         self.0.write_all(b"\n")?;
         Ok(())
+    }
+
+    /// The buffer, for a caller that ends its lines itself.
+    pub(crate) fn writer(&mut self) -> &mut dyn Write {
+        &mut self.0
     }
 
     /// Writes the buffered lines.
@@ -118,6 +123,11 @@ pub async fn print_aside(text: String) -> Result<(), Failure> {
     printed.unwrap_or_else(|error| Err(Failure::failed(format!("standard output: {error}"))))
 }
 
+/// The blanks between two columns.
+const GAP: u16 = 2;
+/// A row takes about 3 KiB while it is laid out.
+const ROWS_AT_A_TIME: usize = 200;
+
 /// A column of a table.
 #[derive(Debug, Clone, Copy)]
 pub enum Column {
@@ -129,6 +139,45 @@ pub enum Column {
 
 /// Formats rows under a header, in aligned columns without borders.
 pub fn table(columns: &[Column], rows: &[Vec<String>]) -> String {
+    let lines: Vec<String> = grid(columns, rows).lines().map(|line| line.trim_end().to_owned()).collect();
+    lines.join("\n")
+}
+
+/// Writes a [`table`] and a newline, and holds only some rows at a time. `rows` is called twice, first for the widths.
+///
+/// # Errors
+/// Those of a row, and of the output.
+pub(crate) fn write_table<E: From<std::io::Error>, Rows: Iterator<Item = Result<Vec<String>, E>>>(
+    out: &mut dyn Write,
+    columns: &[Column],
+    rows: impl Fn() -> Rows,
+) -> Result<(), E> {
+    let each_part = |take: &mut dyn FnMut(Table) -> std::io::Result<()>| {
+        let mut rows = rows().peekable();
+        loop {
+            take(grid(columns, &rows.by_ref().take(ROWS_AT_A_TIME).collect::<Result<Vec<_>, E>>()?))?;
+            if rows.peek().is_none() {
+                return Ok::<(), E>(());
+            }
+        }
+    };
+    let (mut widths, mut has_header) = (vec![0; columns.len()], false);
+    each_part(&mut |part| {
+        widths
+            .iter_mut()
+            .zip(part.column_max_content_widths())
+            .for_each(|(most, one)| *most = one.max(*most));
+        Ok(())
+    })?;
+    each_part(&mut |mut part| {
+        let padded = widths.iter().map(|width| Width::Fixed(width.saturating_add(GAP)));
+        part.set_constraints(padded.map(ColumnConstraint::LowerBoundary));
+        let mut lines = part.lines().skip(std::mem::replace(&mut has_header, true).into());
+        lines.try_for_each(|line| writeln!(out, "{}", line.trim_end()))
+    })
+}
+
+fn grid(columns: &[Column], rows: &[Vec<String>]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     let cell = |column: Column, text: &str| {
@@ -145,10 +194,9 @@ pub fn table(columns: &[Column], rows: &[Vec<String>]) -> String {
         table.add_row(columns.iter().zip(row).map(|(&column, text)| cell(column, text)));
     }
     for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
+        column.set_padding((0, GAP));
     }
-    let lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned()).collect();
-    lines.join("\n")
+    table
 }
 
 /// A progress bar for a known number of `unit`, on standard error. Shown only on a terminal.
@@ -194,6 +242,17 @@ mod tests {
              AB        519   1,707,389.50\n\
              total   6,471  21,228,993.60"
         );
+    }
+
+    #[test]
+    fn a_table_that_is_written_in_parts_looks_like_a_whole_one() {
+        let columns = [Column::Text("bank"), Column::Number("orders"), Column::Text("note")];
+        let row = |at: usize| vec!["清".repeat(at / 100), (at * at * at).to_string(), "\n".repeat(at % 2)];
+        for count in [0, ROWS_AT_A_TIME, 2 * ROWS_AT_A_TIME + 1] {
+            let (rows, mut out) = (Vec::from_iter((0..count).map(row)), Vec::new());
+            write_table(&mut out, &columns, || rows.iter().cloned().map(Ok::<_, Failure>)).unwrap();
+            assert!(out == (table(&columns, &rows) + "\n").as_bytes(), "{count}");
+        }
     }
 
     #[test]

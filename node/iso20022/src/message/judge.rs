@@ -60,7 +60,7 @@ fn repeated(name: &str) -> Fault {
 }
 
 /// The transaction with these values.
-pub(super) fn transaction<'a>(message: &'a Message, index: usize, row: &Row<'a>) -> Transaction<'a> {
+pub(crate) fn transaction<'a>(message: &'a Message, index: usize, row: &Row<'a>) -> Transaction<'a> {
     let (kind, group) = (message.kind, &message.group);
     let own_or_group = |field| row.find(field).or_else(|| group.find(field));
     let settlement_date = match kind {

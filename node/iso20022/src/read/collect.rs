@@ -50,8 +50,12 @@ struct Binding {
 }
 
 /// Receives the elements of one file, in their order.
-pub(super) struct Collector<'a> {
-    text: &'a Arc<String>,
+pub(super) struct Collector {
+    text: Arc<String>,
+    /// A stream has no text and no offsets, and a message keeps only the rows of its last entry.
+    is_stream: bool,
+    /// What the last element that has begun is.
+    opened: Node,
     frames: Vec<Frame>,
     bindings: Vec<Binding>,
     envelope: Envelope,
@@ -59,7 +63,8 @@ pub(super) struct Collector<'a> {
     /// The open message, and the sum of its amounts.
     message: Option<Message>,
     sum: Option<Sum>,
-    report: AccountReport,
+    /// Those of the open report.
+    balances: Vec<Balance>,
     /// The details of the open entry.
     details: Rows,
     /// The values of each [`Scope`].
@@ -77,17 +82,24 @@ pub(super) struct Collector<'a> {
     found: Option<(String, bool)>,
 }
 
-impl<'a> Collector<'a> {
-    pub(super) fn new(text: &'a Arc<String>) -> Self {
+impl Collector {
+    pub(super) fn new(text: &Arc<String>) -> Self {
+        Self { text: Arc::clone(text), is_stream: false, ..Self::of_stream(text.len()) }
+    }
+
+    /// For a text of this length, of which [`Self::reach`] tells the lines.
+    pub(super) fn of_stream(length: usize) -> Self {
         Self {
-            text,
+            text: Arc::default(),
+            is_stream: true,
+            opened: Node::Other,
             frames: Vec::new(),
             bindings: Vec::new(),
             envelope: Envelope::default(),
             messages: Vec::new(),
             message: None,
             sum: None,
-            report: AccountReport::default(),
+            balances: Vec::new(),
             details: Rows::default(),
             values: Default::default(),
             value: String::new(),
@@ -95,7 +107,7 @@ impl<'a> Collector<'a> {
             next_currency: String::new(),
             agent_has_text: false,
             counted: (0, 1),
-            room: SPARE_BYTES + 2 * text.len(),
+            room: SPARE_BYTES + 2 * length,
             found: None,
         }
     }
@@ -103,6 +115,21 @@ impl<'a> Collector<'a> {
     /// The number of open elements.
     pub(super) fn depth(&self) -> usize {
         self.frames.len()
+    }
+
+    /// The next event of a stream begins in this line.
+    pub(super) const fn reach(&mut self, line: u32) {
+        self.counted.1 = line;
+    }
+
+    /// Whether the last element that has begun is a report of the open message.
+    pub(super) fn has_opened_report(&self) -> bool {
+        self.opened == Node::Report
+    }
+
+    /// The rows of the open message.
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> {
+        self.message.iter().flat_map(|open| (0..open.len()).filter_map(|index| open.rows.get(index)))
     }
 
     /// An attribute of the element that is opened next.
@@ -156,12 +183,10 @@ impl<'a> Collector<'a> {
                 self.currency.clone_from(&self.next_currency);
             }
             Node::Agent(_) => self.agent_has_text = false,
-            Node::Report => {
-                let first = self.message.as_ref().map_or(0, Message::len);
-                self.report.transactions = first..first;
-            }
+            Node::Entry if self.is_stream => self.message.iter_mut().for_each(|open| open.rows.clear()),
             _ => {}
         }
+        self.opened = node;
         self.next_currency.clear();
         let line = if scope != parent.scope && scope != Scope::Agent { self.line_at(start) } else { 0 };
         self.frames.push(Frame { node, scope, start, line });
@@ -211,11 +236,11 @@ impl<'a> Collector<'a> {
                 Rows::ROW_BYTES
             }
             Node::Balance => {
-                self.report.balances.push(balance(frame.line, &self.values[scope]));
+                self.balances.push(balance(frame.line, &self.values[scope]));
                 size_of::<Balance>()
             }
             Node::Report => {
-                let (values, report) = (&self.values[scope], std::mem::take(&mut self.report));
+                let values = &self.values[scope];
                 message.reports.push(AccountReport {
                     line: frame.line,
                     account: values.get(Field::Id).to_owned(),
@@ -223,8 +248,7 @@ impl<'a> Collector<'a> {
                     currency: values.get(Field::Currency).to_owned(),
                     from: StatedDate::parse(values.get(Field::Date)),
                     to: StatedDate::parse(values.get(Field::SecondDate)),
-                    balances: report.balances,
-                    transactions: report.transactions.start..message.rows.len(),
+                    balances: std::mem::take(&mut self.balances),
                 });
                 size_of::<AccountReport>()
             }
@@ -260,7 +284,7 @@ impl<'a> Collector<'a> {
             reports: Vec::new(),
             group: Values::default(),
             rows: Rows::default(),
-            text: Arc::clone(self.text),
+            text: Arc::clone(&self.text),
             currencies: Vec::new(),
             zone: None,
             header: self.envelope.message(),
@@ -306,7 +330,7 @@ impl<'a> Collector<'a> {
             is_single &= values.put(field, &self.currency);
         }
         if !is_single {
-            values.put(Field::Repeated, name_at(self.text, frame.start));
+            values.put(Field::Repeated, name_at(&self.text, frame.start));
         }
         self.value.clear();
     }
@@ -321,7 +345,7 @@ impl<'a> Collector<'a> {
                 message.members.insert(id.to_owned());
             }
             if !values.put(field, id.unwrap_or_default()) {
-                values.put(Field::Repeated, name_at(self.text, frame.start));
+                values.put(Field::Repeated, name_at(&self.text, frame.start));
             }
         }
         agent.clear();

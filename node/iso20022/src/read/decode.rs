@@ -46,7 +46,7 @@ pub(super) fn behind_blocks(mut text: &str) -> &str {
 }
 
 /// The encoding that the declaration names. Behind a byte order mark it does not count, because an editor leaves it as it is.
-fn declared_encoding(bytes: &[u8]) -> Result<Option<Encoding>, Cause> {
+pub(super) fn declared_encoding(bytes: &[u8]) -> Result<Option<Encoding>, Cause> {
     let head = match bytes {
         _ if encoding_rs::Encoding::for_bom(bytes).is_some() => return Ok(None),
         // A declaration in UTF-16, and the mark of GB18030.
@@ -89,12 +89,17 @@ pub(super) fn decode(bytes: Vec<u8>, given: Option<Encoding>) -> Result<String, 
 
 /// UTF-8 as the scanner takes it.
 pub(super) fn normalize(mut bytes: Vec<u8>) -> Result<String, FileError> {
-    // Some gateways fill the last record, or end a file as DOS did.
-    while matches!(bytes.last(), Some(0 | 0x1a | b' ' | b'\r' | b'\n')) {
-        bytes.pop();
-    }
+    bytes.truncate(without_filling(&bytes).len());
     unify_line_ends(&mut bytes)?;
     String::from_utf8(bytes).map_err(|error| Cause::Malformed(error.to_string()).into())
+}
+
+/// Some gateways fill the last record, or end a file as DOS did.
+pub(super) fn without_filling(mut bytes: &[u8]) -> &[u8] {
+    while let [front @ .., 0 | 0x1a | b' ' | b'\r' | b'\n'] = bytes {
+        bytes = front;
+    }
+    bytes
 }
 
 /// Replaces CR LF and CR by LF, as XML does, and refuses the control characters that it forbids.

@@ -1,6 +1,6 @@
 //! Why a whole file is refused, and the limits of a file.
 
-use std::fmt;
+use std::{fmt, io};
 
 use crate::text::Undecodable;
 
@@ -36,6 +36,12 @@ impl std::error::Error for FileError {}
 impl From<Cause> for FileError {
     fn from(cause: Cause) -> Self {
         Self { line: None, cause }
+    }
+}
+
+impl From<io::Error> for Cause {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error.to_string())
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) fn scan(text: &Arc<String>) -> Result<Contents, FileError> {
     let position = |reader: &Reader<&[u8]>| {
         usize::try_from(reader.buffer_position()).map_or(text.len(), |at| text.len().min(skipped + at))
     };
-    let mut scanner = Scanner { collector: Collector::new(text), text_bytes: 0 };
+    let mut scanner = Scanner::new(Collector::new(text));
     loop {
         let start = position(&reader);
         let step = match reader.read_event() {
@@ -36,14 +36,18 @@ pub(super) fn scan(text: &Arc<String>) -> Result<Contents, FileError> {
     }
 }
 
-struct Scanner<'a> {
-    collector: Collector<'a>,
+pub(super) struct Scanner {
+    pub(super) collector: Collector,
     /// The length of the text since the last tag. References, comments and CDATA divide a text into several events.
     text_bytes: usize,
 }
 
-impl Scanner<'_> {
-    fn step(&mut self, event: &Event<'_>, start: usize, end: usize) -> Result<(), Cause> {
+impl Scanner {
+    pub(super) const fn new(collector: Collector) -> Self {
+        Self { collector, text_bytes: 0 }
+    }
+
+    pub(super) fn step(&mut self, event: &Event<'_>, start: usize, end: usize) -> Result<(), Cause> {
         match event {
             Event::Start(tag) => self.open(tag, start),
             Event::Empty(tag) => self.open(tag, start).and_then(|()| self.close(end)),
@@ -115,7 +119,7 @@ impl Scanner<'_> {
 }
 
 /// The character of a reference.
-fn resolve(reference: &BytesRef<'_>) -> Result<char, Cause> {
+pub(super) fn resolve(reference: &BytesRef<'_>) -> Result<char, Cause> {
     match &**reference {
         "lt" => Ok('<'),
         "gt" => Ok('>'),
@@ -146,8 +150,9 @@ fn unknown_entity(name: &str) -> Cause {
 }
 
 /// The cause of an error of the library. `rest` is the text from the event that failed.
-fn cause_of(error: &Error, rest: &str) -> Cause {
+pub(super) fn cause_of(error: &Error, rest: &str) -> Cause {
     match error {
+        Error::Io(error) => Cause::Io(error.to_string()),
         Error::Syntax(SyntaxError::UnclosedDoctype)
         | Error::IllFormed(IllFormedError::MissingDoctypeName) => Cause::Doctype,
         Error::Syntax(SyntaxError::InvalidBangMarkup) => {

@@ -1,29 +1,28 @@
 //! All elements of statements and notifications, for a caller that must account for each of them.
 //!
 //! Invariants: an element is unread until it is taken, so one that the caller does not know cannot be overlooked. Only one entry at a time
-//! is held as elements. The text is one that [`super::read_xml`] has passed.
+//! is held, so the file is read twice: first for all else, and then for its entries.
 
 use std::cell::Cell;
-use std::ops::Range;
-use std::rc::Rc;
 
-use quick_xml::escape::resolve_xml_entity;
-use quick_xml::events::{BytesStart, Event};
-use quick_xml::{Reader, XmlVersion};
+use quick_xml::XmlVersion;
+use quick_xml::events::BytesStart;
 
-use super::decode::{behind_blocks, line_ends};
 use super::error::{Cause, FileError};
 use super::layout::message_type;
-use crate::message::{AccountReport, Message, MessageType, Transaction};
+use super::stream::{Events, Step};
+use crate::input::Input;
+use crate::message::{AccountReport, Message, MessageType, Transaction, judge};
+use crate::text::Encoding;
 
 /// The most elements of one entry, and of all that is outside of entries.
 const MAX_ELEMENTS: usize = 8 << 20;
 
 /// An element with a text somewhere in it. Paths such as `Sts/Cd` lead to the first child of each name.
 #[derive(Debug, Default)]
-pub struct Element<'a> {
+pub struct Element {
     /// Its local name.
-    pub name: &'a str,
+    pub name: String,
     /// The line at which it begins.
     pub line: u32,
     /// Its own text, without blanks at the ends.
@@ -34,7 +33,15 @@ pub struct Element<'a> {
     is_taken: Cell<bool>,
 }
 
-impl Element<'_> {
+impl Element {
+    fn begin(tag: &BytesStart<'_>, line: u32) -> Self {
+        let currency = tag.attributes().flatten().find(|one| one.key.local_name().as_ref() == "Ccy");
+        let currency =
+            currency.and_then(|one| Some(one.normalized_value(XmlVersion::Explicit1_0).ok()?.trim().into()));
+        let name = tag.local_name().into_inner().to_owned();
+        Self { name, line, currency: currency.unwrap_or_default(), ..Self::default() }
+    }
+
     /// The children of this name.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &Self> {
         self.children.iter().filter(move |child| child.name == name)
@@ -68,11 +75,11 @@ impl Element<'_> {
     pub fn for_each_unread(&self, take: &mut impl FnMut(&str, &Self)) {
         for child in self.children.iter().filter(|child| !child.is_taken.get() && !child.value().is_empty()) {
             // These only wrap what an entry says, so their own names would tell nothing.
-            let is_wrapper = matches!(child.name, "NtryDtls" | "TxDtls" | "Refs");
+            let is_wrapper = matches!(&*child.name, "NtryDtls" | "TxDtls" | "Refs");
             if child.is_begun() || is_wrapper && child.text.is_empty() {
                 child.for_each_unread(take);
             } else {
-                take(self.name, child);
+                take(&self.name, child);
             }
         }
     }
@@ -85,216 +92,232 @@ impl Element<'_> {
 /// A `Stmt` or `Ntfctn`.
 #[derive(Debug)]
 pub struct Report<'a> {
-    /// Its message.
+    /// Its message, whose transactions are not kept.
     pub message: &'a Message,
     /// Its values.
     pub values: &'a AccountReport,
     /// The message's `GrpHdr`.
-    pub header: Rc<Element<'a>>,
+    pub header: &'a Element,
     /// Its element, without the entries.
-    pub element: Element<'a>,
-    entries: Vec<Span>,
+    pub element: &'a Element,
+    /// The number of its entries.
+    pub entry_count: usize,
+    content: u64,
 }
 
-/// Where an `Ntry` lies, and its line.
-type Span = (Range<usize>, u32);
+/// An XML file, and all that it holds beside its entries. [`super::read_statements`] makes it.
+#[derive(Debug)]
+pub struct Statements {
+    pub(super) input: Input,
+    pub(super) encoding: Option<Encoding>,
+    pub(super) outline: Outline,
+}
 
-impl<'a> Report<'a> {
-    /// Each `Ntry` with its transactions: itself, or its details if it has several with their own amounts.
-    pub fn entries(&self) -> impl Iterator<Item = Result<(Element<'a>, Vec<Transaction<'a>>), FileError>> {
-        let message = self.message;
-        let mut indices = self.values.transactions.clone().peekable();
-        self.entries.iter().map(move |(span, line)| {
-            let is_inside = |index: &usize| {
-                message.rows.get(*index).is_some_and(|row| (row.xml.start as usize) < span.end)
-            };
-            let transactions =
-                std::iter::from_fn(|| message.transaction(indices.next_if(is_inside)?)).collect();
-            let mut walk = Walk::new(&message.text, span.clone(), *line);
-            let entry = walk.children(Element::default(), None)?.children.pop().unwrap_or_default();
-            Ok((entry, transactions))
+impl Statements {
+    /// Its messages of all types: at least one.
+    pub fn messages_mut(&mut self) -> &mut [Message] {
+        &mut self.outline.messages
+    }
+
+    /// The reports of its messages, in their order.
+    pub fn reports(&self) -> impl Iterator<Item = Report<'_>> {
+        let Outline { messages, headers, parts, .. } = &self.outline;
+        reports_of(messages).zip(parts).map(|((message, values), part)| Report {
+            message,
+            values,
+            header: &headers[part.header],
+            element: &part.element,
+            entry_count: part.entry_count,
+            content: part.content,
         })
     }
-}
 
-/// What a file holds.
-#[derive(Debug, Default)]
-pub struct Outline<'a> {
-    /// The reports of its messages, in their order.
-    pub reports: Vec<Report<'a>>,
     /// The name and the line of each message of another type, and of supplementary data beside the reports.
-    pub others: Vec<(&'a str, u32)>,
+    #[must_use]
+    pub fn others(&self) -> &[(String, u32)] {
+        &self.outline.others
+    }
+
+    /// Begins to read the file again.
+    ///
+    /// # Errors
+    /// It cannot be read, or has changed.
+    pub fn entries(&self) -> Result<Entries<'_>, FileError> {
+        Ok(Entries(Walk::new(&self.input, self.encoding)?))
+    }
 }
 
-/// The elements of the messages of one file.
-///
-/// # Errors
-/// It has too many.
-pub fn outline(messages: &[Message]) -> Result<Outline<'_>, FileError> {
-    let Some(text) = messages.first().map(|message| message.text.as_str()) else {
-        return Ok(Outline::default());
-    };
-    let start = text.len() - behind_blocks(text).len();
-    let mut walk = Walk::new(text, start..text.len(), 1 + line_ends(&text.as_bytes()[..start]));
-    let mut known =
-        messages.iter().flat_map(|message| message.reports.iter().map(move |one| (message, one))).peekable();
-    let (mut outline, mut open, mut header) = (Outline::default(), Vec::new(), Rc::default());
-    loop {
-        let (element, has_content) = match walk.next()? {
-            Step::Open(element, has_content) => (element, has_content),
-            Step::Close => {
-                open.pop();
-                continue;
-            }
-            Step::Text(_) => continue,
-            Step::End => break,
-        };
-        let (parent, line) = open.last().copied().unwrap_or(("", 1));
-        let kind = message_type(parent).filter(|kind| kind.is_camt());
-        let mut entries = Vec::new();
-        let mut whole =
-            |element| if has_content { walk.children(element, Some(&mut entries)) } else { Ok(element) };
-        match (kind, element.name) {
-            (Some(MessageType::Camt053), "Stmt") | (Some(MessageType::Camt054), "Ntfctn") => {
-                let element = whole(element)?;
-                match known.next_if(|(_, values)| values.line == element.line) {
-                    Some((message, values)) => {
-                        outline.reports.push(Report {
-                            message,
-                            values,
-                            header: Rc::clone(&header),
-                            element,
-                            entries,
-                        });
-                    }
-                    None => outline.others.push((element.name, element.line)),
+/// The entries of a file. Their reports have to be asked for in their order.
+pub struct Entries<'a>(Walk<'a>);
+
+impl Entries<'_> {
+    /// Hands over each `Ntry` of a report with its transactions: itself, or its details if it has several with their own amounts.
+    ///
+    /// # Errors
+    /// Those of `take`; an entry has too many elements; the file cannot be read, or has changed.
+    pub fn each<E: From<FileError>>(
+        &mut self,
+        report: &Report<'_>,
+        mut take: impl FnMut(&Element, &[Transaction<'_>]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for _ in 0..report.entry_count {
+            let entry = self.0.entry_behind(report.content).map_err(FileError::from)?;
+            let rows = self.0.events.collector().rows().enumerate();
+            take(
+                &entry,
+                &Vec::from_iter(rows.map(|(at, row)| judge::transaction(report.message, at, &row))),
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn reports_of(messages: &[Message]) -> impl Iterator<Item = (&Message, &AccountReport)> {
+    messages.iter().flat_map(|message| message.reports.iter().map(move |values| (message, values)))
+}
+
+/// The elements of a report.
+#[derive(Debug)]
+struct Part {
+    element: Element,
+    /// The index of its header.
+    header: usize,
+    entry_count: usize,
+    /// The position behind its opening tag.
+    content: u64,
+}
+
+/// What the first pass finds.
+#[derive(Debug)]
+pub(super) struct Outline {
+    messages: Vec<Message>,
+    headers: Vec<Element>,
+    /// One for each report of the messages.
+    parts: Vec<Part>,
+    others: Vec<(String, u32)>,
+}
+
+impl Outline {
+    pub(super) fn read(input: &Input, encoding: Option<Encoding>) -> Result<Self, FileError> {
+        let mut walk = Walk::new(input, encoding)?;
+        let (mut headers, mut found, mut others) = (vec![Element::default()], Vec::new(), Vec::new());
+        let mut open = Vec::<Element>::new();
+        loop {
+            let (element, has_content) = match walk.events.next()? {
+                Step::Open(tag, line, has_content) => (Element::begin(&tag, line), has_content),
+                Step::Close => {
+                    open.pop();
+                    continue;
+                }
+                Step::Text(_) => continue,
+                Step::End => break,
+            };
+            let (parent, line) = open.last().map_or(("", 1), |parent| (&*parent.name, parent.line));
+            let (is_report, content) = (walk.events.collector().has_opened_report(), walk.events.position());
+            let mut entry_count = 0;
+            let mut whole = |element| walk.complete(element, has_content, Some(&mut entry_count));
+            match (message_type(parent).filter(|kind| kind.is_camt()), &*element.name) {
+                (Some(MessageType::Camt053), "Stmt") | (Some(MessageType::Camt054), "Ntfctn") => {
+                    let element = whole(element)?;
+                    found
+                        .push((is_report, Part { element, header: headers.len() - 1, entry_count, content }));
+                }
+                (Some(_), "GrpHdr") => headers.push(whole(element)?),
+                (Some(_), "SplmtryData") => others.push(whole(element).map(|data| (data.name, data.line))?),
+                (_, name) => {
+                    others.extend(matches!(name, "GrpHdr" | "Assgnmt").then(|| (parent.to_owned(), line)));
+                    open.extend(has_content.then_some(element));
                 }
             }
-            (Some(_), "GrpHdr") => header = Rc::new(whole(element)?),
-            (Some(_), "SplmtryData") => {
-                outline.others.push(whole(element).map(|data| (data.name, data.line))?)
-            }
-            (_, name) => {
-                outline.others.extend(matches!(name, "GrpHdr" | "Assgnmt").then_some((parent, line)));
-                open.extend(has_content.then_some((name, element.line)));
+        }
+        let messages = walk.events.into_collector().finish().into_messages()?;
+        let (mut lines, mut parts) = (reports_of(&messages).map(|(_, it)| it.line).peekable(), Vec::new());
+        for (is_report, part) in found {
+            match lines.next_if(|line| is_report && *line == part.element.line) {
+                Some(_) => parts.push(part),
+                None => others.push((part.element.name, part.element.line)),
             }
         }
-    }
-    match known.next() {
-        Some((_, lost)) => {
-            Err(FileError { line: Some(lost.line), cause: malformed("a statement is out of its place") })
+        if let line @ Some(_) = lines.next() {
+            return Err(FileError {
+                line,
+                cause: Cause::Malformed("a statement is out of its place".into()),
+            });
         }
-        None => Ok(outline),
+        drop(lines);
+        Ok(Self { messages, headers, parts, others })
     }
 }
 
-fn malformed(what: impl ToString) -> Cause {
-    Cause::Malformed(what.to_string())
-}
-
-enum Step<'a> {
-    /// With whether a closing tag follows.
-    Open(Element<'a>, bool),
-    Text(String),
-    Close,
-    End,
-}
-
-/// Reads a part of a text.
+/// Makes elements of events.
 struct Walk<'a> {
-    text: &'a str,
-    reader: Reader<&'a [u8]>,
-    start: usize,
-    /// Where the last element begins, and its line.
-    counted: (usize, u32),
+    events: Events<'a>,
     room: usize,
 }
 
 impl<'a> Walk<'a> {
-    fn new(text: &'a str, part: Range<usize>, line: u32) -> Self {
-        let (start, reader) = (part.start, Reader::from_str(text.get(part).unwrap_or_default()));
-        Self { text, reader, start, counted: (start, line), room: MAX_ELEMENTS }
+    fn new(input: &'a Input, encoding: Option<Encoding>) -> Result<Self, Cause> {
+        Ok(Self { events: Events::new(input, encoding)?, room: MAX_ELEMENTS })
     }
 
-    fn position(&self) -> usize {
-        usize::try_from(self.reader.buffer_position()).map_or(self.text.len(), |at| self.start + at)
-    }
-
-    fn next(&mut self) -> Result<Step<'a>, Cause> {
-        let start = self.position();
-        Ok(match self.reader.read_event().map_err(malformed)? {
-            Event::Start(tag) => Step::Open(self.element(&tag, start), true),
-            Event::Empty(tag) => Step::Open(self.element(&tag, start), false),
-            Event::End(_) => Step::Close,
-            Event::Eof => Step::End,
-            Event::Text(text) => Step::Text(str::to_owned(&text)),
-            Event::CData(text) => Step::Text(str::to_owned(&text)),
-            Event::GeneralRef(name) => Step::Text(match name.resolve_char_ref().map_err(malformed)? {
-                Some(letter) => letter.into(),
-                None => resolve_xml_entity(&name).unwrap_or_default().into(),
-            }),
-            _ => Step::Text(String::new()),
-        })
-    }
-
-    fn element(&mut self, tag: &BytesStart<'_>, start: usize) -> Element<'a> {
-        let between = self.text.as_bytes().get(self.counted.0..start).unwrap_or_default();
-        self.counted = (start, self.counted.1 + line_ends(between));
-        let name = self.text.get(start + 1..start + 1 + tag.name().into_inner().len()).unwrap_or_default();
-        let currency = tag.attributes().flatten().find(|one| one.key.local_name().as_ref() == "Ccy");
-        let currency =
-            currency.and_then(|one| Some(one.normalized_value(XmlVersion::Explicit1_0).ok()?.trim().into()));
-        Element {
-            name: name.split_once(':').map_or(name, |(_, local)| local),
-            line: self.counted.1,
-            currency: currency.unwrap_or_default(),
-            ..Element::default()
-        }
-    }
-
-    /// Reads an open element to its end. With `entries`, its `Ntry` elements are only noted there.
-    fn children(
-        &mut self,
-        mut parent: Element<'a>,
-        mut entries: Option<&mut Vec<Span>>,
-    ) -> Result<Element<'a>, Cause> {
+    /// The next `Ntry` of the report whose content begins at this position.
+    fn entry_behind(&mut self, content: u64) -> Result<Element, Cause> {
         loop {
-            match (self.next()?, &mut entries) {
-                (Step::Open(child, has_content), Some(entries)) if child.name == "Ntry" => {
-                    let start = self.counted.0;
-                    if has_content {
-                        self.skip()?;
-                    }
-                    entries.push((start..self.position(), child.line));
-                }
-                (Step::Open(child, has_content), _) => {
-                    let child = if has_content { self.children(child, None)? } else { child };
-                    // An empty detail still counts as one.
-                    if !child.text.is_empty() || !child.children.is_empty() || child.name == "TxDtls" {
-                        self.room = self.room.checked_sub(1).ok_or(Cause::TooManyParts)?;
-                        parent.children.push(child);
-                    }
-                }
-                (Step::Text(text), _) => parent.text.push_str(&text),
-                (Step::Close | Step::End, _) => {
-                    parent.text = parent.text.trim().to_owned();
-                    parent.children.shrink_to_fit();
-                    return Ok(parent);
-                }
+            let is_inside = self.events.position() >= content;
+            let (child, has_content) = match self.events.next()? {
+                Step::Open(tag, line, has_content) if is_inside => (Element::begin(&tag, line), has_content),
+                Step::End => return Err(Cause::Incomplete),
+                _ => continue,
+            };
+            if child.name == "Ntry" {
+                self.room = MAX_ELEMENTS;
+                return self.complete(child, has_content, None);
             }
+            self.skip(has_content)?;
         }
     }
 
-    /// Passes over the rest of an open element.
-    fn skip(&mut self) -> Result<(), Cause> {
-        let mut depth = 1_usize;
-        while depth > 0 {
-            match self.reader.read_event().map_err(malformed)? {
-                Event::Start(_) => depth += 1,
-                Event::End(_) => depth -= 1,
-                Event::Eof => return Err(Cause::Incomplete),
-                _ => {}
+    /// Reads an element that has begun to its end. With `entries`, its `Ntry` elements are only counted there.
+    fn complete(
+        &mut self,
+        mut parent: Element,
+        has_content: bool,
+        mut entries: Option<&mut usize>,
+    ) -> Result<Element, Cause> {
+        if !has_content {
+            return Ok(parent);
+        }
+        loop {
+            let (child, has_content) = match self.events.next()? {
+                Step::Open(tag, line, has_content) => (Element::begin(&tag, line), has_content),
+                Step::Text(text) => {
+                    parent.text.push_str(&text);
+                    continue;
+                }
+                Step::Close | Step::End => break,
+            };
+            if let Some(entries) = entries.as_deref_mut().filter(|_| child.name == "Ntry") {
+                *entries += 1;
+                self.skip(has_content)?;
+                continue;
             }
+            let child = self.complete(child, has_content, None)?;
+            // An empty detail still counts as one.
+            if !child.text.is_empty() || !child.children.is_empty() || child.name == "TxDtls" {
+                self.room = self.room.checked_sub(1).ok_or(Cause::TooManyParts)?;
+                parent.children.push(child);
+            }
+        }
+        parent.text = parent.text.trim().to_owned();
+        parent.children.shrink_to_fit();
+        Ok(parent)
+    }
+
+    /// Passes over the rest of an element that has begun.
+    fn skip(&mut self, has_content: bool) -> Result<(), Cause> {
+        let depth = self.events.collector().depth();
+        while has_content && self.events.collector().depth() >= depth {
+            self.events.next()?;
         }
         Ok(())
     }

@@ -53,6 +53,35 @@ fn read(bytes: impl AsRef<[u8]>) -> Vec<Message> {
     read_xml(bytes.as_ref().to_vec()).unwrap()
 }
 
+/// Stands in for the reader of whole files in all tests here, and checks that a stream agrees with it.
+fn read_xml(bytes: Vec<u8>) -> Result<Vec<Message>, FileError> {
+    read_xml_in(bytes, None)
+}
+
+fn read_xml_in(bytes: Vec<u8>, encoding: Option<Encoding>) -> Result<Vec<Message>, FileError> {
+    let input = Input::in_pieces_of(1 + bytes.len() % 7 + bytes.len() / 10_000, &bytes);
+    let shown = |one: &Transaction<'_>| format!("{:?}", Transaction { xml: "", position: 0, ..one.clone() });
+    let (whole, streamed) = (super::read_xml_in(bytes, encoding), read_statements(input, encoding));
+    assert_eq!(whole.as_ref().err(), streamed.as_ref().err());
+    if let (Ok(messages), Ok(mut file)) = (&whole, streamed) {
+        let heads = |messages: &[Message]| {
+            Vec::from_iter(messages.iter().map(|it| (it.line, it.id().to_owned(), it.reports.clone())))
+        };
+        assert_eq!(heads(file.messages_mut()), heads(messages));
+        let (mut entries, mut found) = (file.entries().unwrap(), Vec::new());
+        for report in file.reports() {
+            let take = |_: &statement::Element, transactions: &[Transaction<'_>]| {
+                found.extend(transactions.iter().map(shown));
+                Ok::<_, FileError>(())
+            };
+            entries.each(&report, take).unwrap();
+        }
+        let expected = messages.iter().filter(|it| it.kind.is_camt()).flat_map(Message::transactions);
+        assert_eq!(found, Vec::from_iter(expected.map(|one| shown(&one))));
+    }
+    whole
+}
+
 fn rows(bytes: impl AsRef<[u8]>) -> Vec<String> {
     read(bytes).iter().flat_map(|message| message.transactions().map(|one| row(&one))).collect()
 }
@@ -281,13 +310,30 @@ fn an_entry_is_split_only_into_details_with_their_own_amounts() {
     assert_eq!(sides, ["CRDT BOOK", "DBIT BOOK", "DBIT PDNG", "CRDT "]);
     let [first, second] = &message.reports[..] else { panic!("{:?}", message.reports) };
     assert_eq!([&first.account, &first.name, &first.currency, &second.account], ["A", "N", "EUR", "DE1"]);
-    assert_eq!((first.transactions.clone(), second.transactions.clone()), (0..3, 3..4));
     assert_eq!([first.from, first.to].map(|date| date.unwrap().written.number()), [20_260_105, 20_260_106]);
     let balance = &first.balances[0];
     assert_eq!(
         (&*balance.code, &*balance.amount_text, balance.direction),
         ("OPBD", "1", Some(Direction::Debit))
     );
+}
+
+#[test]
+fn a_stream_passes_over_reports_and_notices_a_change_of_its_file() {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    write!(file, "{{H:<&}}\r\n{}", STATEMENT.replace('\n', "\r\n")).unwrap();
+    let statements = read_statements(open(file.path()).unwrap(), None).unwrap();
+    let last = || {
+        let mut found = Vec::new();
+        statements.entries()?.each(&statements.reports().last().unwrap(), |entry, _| {
+            found.push((entry.line, entry.value().to_owned()));
+            Ok::<_, FileError>(())
+        })?;
+        Ok::<_, FileError>(found)
+    };
+    assert_eq!(last(), Ok(vec![(12, "7".to_owned())]));
+    writeln!(file).unwrap();
+    assert!(last().unwrap_err().to_string().ends_with("it has changed while it was read"));
 }
 
 /// The text stands in line 7 of the payment, at a depth of 3.

@@ -13,6 +13,7 @@ use super::error::{Cause, Fault, Format, Limit, TableError};
 use super::format::is_binary;
 use super::header::{Header, LAST_HEADER_LINE, Search, Wanted};
 use super::options::Options;
+use crate::input::{Input, Pieces};
 use crate::text::{decode, line_ends};
 
 /// Each is tried, so the line `sep=;` is just a title.
@@ -20,6 +21,8 @@ const SEPARATORS: [u8; 3] = *b",;\t";
 const MAX_LINES: u32 = 10_000_000;
 /// The header begins within so many bytes.
 const MAX_TITLE_BYTES: usize = 4 << 20;
+/// A file is read in pieces if so many of them hold its header, and each of its rows.
+const WINDOW_PIECES: usize = 64;
 
 pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<Builder, TableError> {
     let body = decode(file, None, options.encoding).map_err(|error| {
@@ -28,21 +31,68 @@ pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<
     if body.len() > MAX_LINES as usize && line_ends(body.as_bytes()) > MAX_LINES {
         return Err(Limit::Lines.at(None));
     }
-    let (mut rows, header) = find_header(&body, wanted)?;
-    // Headers are compared without hidden characters, so those of UTF-16 pass.
-    if rows.cells.iter().any(|cell| cell.value.shown().contains('\0')) {
-        return Err(Format::Binary.into());
-    }
-    let (width, mut builder) = (rows.width, Builder::new(wanted, header, options));
-    builder.reserve(rows.rest.len());
-    let last_used = builder.used().map(|(at, _)| at).max().unwrap_or(0);
-    let amounts: Vec<_> =
-        builder.used().filter(|(_, kind)| *kind == Kind::Amount).map(|(at, _)| at).collect();
-    // Without the empty cells that a separator at the header's end makes.
-    let named = rows.cells.last().map_or(0, |cell| cell.at + 1);
-    let mut had_short_row = false;
+    let (mut rows, header) = find_header(&body, wanted, true)?;
+    let mut reading = Reading::begin(&rows, Builder::new(wanted, header, options))?;
+    reading.builder.reserve(rows.rest.len());
     while rows.advance()? {
-        let Some(last) = rows.cells.last() else { continue };
+        reading.take(&rows);
+    }
+    Ok(reading.finish(&body))
+}
+
+/// What [`read`] gives, without holding the file. None: only that can tell, because the file is refused or has very long rows.
+pub(super) fn read_in_pieces(input: &Input, wanted: &[Wanted], options: &Options) -> Option<Builder> {
+    let (mut pieces, mut head) = (Pieces::new(input, options.encoding), String::new());
+    let window = WINDOW_PIECES * input.piece_bytes;
+    while head.len() < window / 4 && pieces.append_to(&mut head).ok()? {}
+    let (first, header) = find_header(&head, wanted, false).ok()?;
+    let mut reading = Reading::begin(&first, Builder::new(wanted, header, options)).ok()?;
+    // Two bytes of a Chinese encoding are three of UTF-8.
+    reading.builder.reserve(usize::try_from(input.len() / 2 * 3).ok()?);
+    let (mut text, mut next_line, mut has_more) = (first.rest.to_owned(), first.next_line, true);
+    while has_more {
+        has_more = pieces.append_to(&mut text).ok()?;
+        let (mut rows, mut left) = (Rows { next_line, ..Rows::new(&text, first.separator) }, text.len());
+        // A row that reaches the end of the text may go on in the next piece, and so may one that seems to be malformed.
+        while rows.advance().ok().or(has_more.then_some(false))? && !(has_more && rows.rest.is_empty()) {
+            reading.take(&rows);
+            (next_line, left) = (rows.next_line, rows.rest.len());
+        }
+        if next_line > MAX_LINES || left > window {
+            return None;
+        }
+        text = text[text.len() - left..].to_owned();
+    }
+    Some(reading.finish(&head))
+}
+
+/// Takes the rows below a header.
+struct Reading {
+    builder: Builder,
+    /// The header's number of cells, and the same without the empty cells that a separator at its end makes.
+    width: u32,
+    named: u32,
+    last_used: u32,
+    amounts: Vec<u32>,
+    had_short_row: bool,
+}
+
+impl Reading {
+    fn begin(header: &Rows<'_>, builder: Builder) -> Result<Self, TableError> {
+        // Headers are compared without hidden characters, so those of UTF-16 pass.
+        if header.cells.iter().any(|cell| cell.value.shown().contains('\0')) {
+            return Err(Format::Binary.into());
+        }
+        let last_used = builder.used().map(|(at, _)| at).max().unwrap_or(0);
+        let amounts = builder.used().filter(|(_, kind)| *kind == Kind::Amount).map(|(at, _)| at).collect();
+        let named = header.cells.last().map_or(0, |cell| cell.at + 1);
+        Ok(Self { builder, width: header.width, named, last_used, amounts, had_short_row: false })
+    }
+
+    /// Takes the row that has just been read.
+    fn take(&mut self, rows: &Rows<'_>) {
+        let Self { ref mut builder, width, named, last_used, ref amounts, had_short_row } = *self;
+        let Some(last) = rows.cells.last() else { return };
         // The last cell that is there may have lost its end, too.
         let is_cut =
             !rows.has_line_end && rows.width < named && rows.width <= last_used + 1 && !had_short_row;
@@ -59,27 +109,37 @@ pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<
         } else {
             builder.push(rows.line, &rows.cells);
         }
-        had_short_row |= rows.width < named;
+        self.had_short_row |= rows.width < named;
         if !rows.has_line_end {
             builder.end_within(rows.line);
         }
     }
-    if builder.header_line() > 1 {
-        let mut probe = builder.probe();
-        // A file that was joined in front may have another separator. With a wrong one, a title's quotes may not close.
-        for separator in SEPARATORS {
-            let mut titles = Rows::new(&body, separator);
-            probe.begin("");
-            while titles.next_line < builder.header_line() && titles.advance() == Ok(true) {
-                builder.push_title(&mut probe, titles.line, &titles.cells);
+
+    /// Takes the rows above the header, from the beginning of the text.
+    fn finish(self, text: &str) -> Builder {
+        let mut builder = self.builder;
+        if builder.header_line() > 1 {
+            let mut probe = builder.probe();
+            // A file that was joined in front may have another separator. With a wrong one, a title's quotes may not close.
+            for separator in SEPARATORS {
+                let mut titles = Rows::new(text, separator);
+                probe.begin("");
+                while titles.next_line < builder.header_line() && titles.advance() == Ok(true) {
+                    builder.push_title(&mut probe, titles.line, &titles.cells);
+                }
             }
         }
+        builder
     }
-    Ok(builder)
 }
 
-/// The first row that is a header with any separator, and the reader that has just read it.
-fn find_header<'a>(body: &'a str, wanted: &[Wanted]) -> Result<(Rows<'a>, Header), TableError> {
+/// The first row that is a header with any separator, and the reader that has just read it. In a text that is not the whole file, the
+/// search ends at a row that may be cut.
+fn find_header<'a>(
+    body: &'a str,
+    wanted: &[Wanted],
+    is_whole: bool,
+) -> Result<(Rows<'a>, Header), TableError> {
     let mut search = Search::new(wanted);
     let mut readers: Vec<_> = SEPARATORS.iter().map(|&separator| Rows::new(body, separator)).collect();
     let mut first_error = None;
@@ -91,6 +151,7 @@ fn find_header<'a>(body: &'a str, wanted: &[Wanted]) -> Result<(Rows<'a>, Header
             break;
         }
         match rows.advance() {
+            advanced if !is_whole && (advanced.is_err() || rows.rest.is_empty()) => break,
             Ok(true) if rows.line <= LAST_HEADER_LINE => {
                 if let Some(header) = search.try_row(rows.line, &rows.cells)? {
                     return Ok((readers.remove(at), header));

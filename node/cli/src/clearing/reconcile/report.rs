@@ -1,13 +1,16 @@
 //! A comparison for people.
 
+use std::io::Write;
+
 use tercet_clearing::reconcile::{
-    ComparedBalance, Comparison, Difference, Item, Kind, Mismatch, Reason, Subject, money,
+    ComparedBalance, Comparison, Difference, Kind, Line, Mismatch, Reason, Reconciled, Subject, money,
 };
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 
+use crate::common::exit::Failure;
 use crate::common::frozen::describe_period;
-use crate::common::output::{Column, counted, printable, table};
+use crate::common::output::{Column, counted, printable, write_table};
 
 const fn words(kind: Kind) -> &'static str {
     match kind {
@@ -29,8 +32,8 @@ const fn words(kind: Kind) -> &'static str {
 }
 
 /// The references of a difference, by which its owner finds it. Without any, the key or the place.
-fn named(difference: &Difference<'_>) -> String {
-    let items = || [difference.file, difference.journal].into_iter().flatten().map(Item::texts);
+fn named(difference: &Difference) -> String {
+    let items = || [&difference.file, &difference.journal].into_iter().flatten().map(Line::texts);
     let ids = items()
         .map(|texts| texts.references)
         .flat_map(|ids| [ids.transaction_id, ids.end_to_end_id, ids.uetr]);
@@ -46,10 +49,14 @@ fn named(difference: &Difference<'_>) -> String {
     names.join(" ")
 }
 
-/// One line for each difference, one that names what was not compared, and one that sums up.
-pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) -> String {
-    let of_item = |one: &Difference<'_>| {
-        let shown = |item: Option<&Item>, place: &str| {
+/// A table with one line for each difference, and an empty line. Nothing, if there is no difference.
+pub(super) fn write_differences(out: &mut dyn Write, reconciled: &Reconciled<'_>) -> Result<(), Failure> {
+    let result = &reconciled.comparison;
+    if result.count() == 0 {
+        return Ok(());
+    }
+    let of_item = |one: &Difference| {
+        let shown = |item: Option<&Line>, place: &str| {
             item.map_or_else(String::new, |item| {
                 let amount =
                     item.balance().filter(|_| one.kind == Kind::RunningBalance).unwrap_or(item.amount);
@@ -57,13 +64,12 @@ pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) 
                 format!("{place} {}: {}{date}", item.at, money(amount, item.currency))
             })
         };
-        let side = one.file.or(one.journal).map_or("", Item::side);
-        let (mut file, mut journal) = (shown(one.file, "line"), shown(one.journal, "seq"));
-        if let Some(values) = one.values {
+        let (mut file, mut journal) = (shown(one.file.as_ref(), "line"), shown(one.journal.as_ref(), "seq"));
+        if let Some(values) = &one.values {
             file += &format!(", {} {}", values.name, values.file);
             journal += &format!(", {}", values.journal);
         }
-        vec![words(one.kind).into(), side.into(), file, journal, named(one)]
+        vec![words(one.kind).into(), one.side().into(), file, journal, named(one)]
     };
     let of_mismatch = |one: &&Mismatch| {
         let parts = if one.kind == Kind::EntryTotal { "its details give" } else { "the entries give" };
@@ -75,10 +81,17 @@ pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) 
         let in_file = format!("line {}: {}", one.stated.line, shown(one.stated.amount));
         vec![words(one.kind()).into(), String::new(), in_file, shown(one.journal), String::new()]
     };
-    let balances = result.balances.iter().filter(|one| one.is_difference).map(of_balance);
-    let mismatches = result.mismatches.iter().map(of_mismatch);
-    let rows: Vec<Vec<String>> =
-        result.differences.iter().map(of_item).chain(mismatches).chain(balances).collect();
+    let rows = || {
+        let balances = result.balances.iter().filter(|one| one.is_difference).map(of_balance);
+        let others = result.mismatches.iter().map(of_mismatch).chain(balances);
+        reconciled.differences().map(|one| Ok::<_, Failure>(of_item(&one?))).chain(others.map(Ok))
+    };
+    write_table(out, &["difference", "side", "file", "journal", "references"].map(Column::Text), rows)?;
+    Ok(writeln!(out)?)
+}
+
+/// One line that names what was not compared, and one that sums up.
+pub(super) fn summary(result: &Comparison<'_>, account: &str, period: &v1::Period) -> String {
     let mut subjects: Vec<&str> = result.unchecked.subjects().map(|subject| subject.what).collect();
     subjects.sort_unstable();
     subjects.dedup();
@@ -88,25 +101,17 @@ pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) 
         format!("not compared: {}\n", printable(&subjects.join(", ")))
     };
     let equal = result.balances.iter().filter(|one| one.stated.amount == one.journal).count() as u64;
-    let summary = format!(
-        "{unchecked}{}, {}: {} and {} agree; {}",
-        printable(account),
-        describe_period(period),
-        counted(result.matched, "entry", "entries"),
-        counted(equal, "balance", "balances"),
-        counted(result.count(), "difference", "differences"),
-    );
-    if result.is_vacuous() {
-        return format!(
-            "{unchecked}{}, {}: nothing was compared",
-            printable(account),
-            describe_period(period)
-        );
-    } else if rows.is_empty() {
-        return summary;
-    }
-    let columns = ["difference", "side", "file", "journal", "references"].map(Column::Text);
-    format!("{}\n\n{summary}", table(&columns, &rows))
+    let verdict = if result.is_vacuous() {
+        "nothing was compared".to_owned()
+    } else {
+        format!(
+            "{} and {} agree; {}",
+            counted(result.matched, "entry", "entries"),
+            counted(equal, "balance", "balances"),
+            counted(result.count(), "difference", "differences"),
+        )
+    };
+    format!("{unchecked}{}, {}: {verdict}", printable(account), describe_period(period))
 }
 
 const fn why_not_compared(reason: Reason) -> &'static str {
@@ -154,8 +159,8 @@ mod tests {
     #[test]
     fn the_text_names_what_was_not_compared() {
         let mut result = Comparison::default();
-        assert!(!text(&result, "A", &v1::Period::default()).contains("not compared"));
+        assert!(!summary(&result, "A", &v1::Period::default()).contains("not compared"));
         result.unchecked.add(Reason::NotRead, "fee", 2_u32, "1");
-        assert!(text(&result, "A", &v1::Period::default()).starts_with("not compared: fee\n"));
+        assert!(summary(&result, "A", &v1::Period::default()).starts_with("not compared: fee\n"));
     }
 }
