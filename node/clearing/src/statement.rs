@@ -13,9 +13,11 @@
 pub(crate) mod files;
 mod pages;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{self, Write};
 
+use prost::Message;
 use tercet_interbank::derived_id;
 use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::camt::Account;
@@ -33,14 +35,15 @@ pub use self::files::{Section, clearing_house};
 use self::pages::Reader;
 use crate::amounts::{digits_of, minor_units};
 use crate::failure::{Failure, FailureKind};
+use crate::spool::{self, Place, Spool};
 
-/// The lines of a page, where not all of them are held at once. Each takes about 1 KiB.
+/// The lines of a page, unless the caller chooses. Each takes about 1 KiB.
 pub(crate) const PAGE_LINES: u32 = 16_000;
 
-/// Which lines of a statement are held in memory.
+/// Which lines of a statement are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
-    /// Every line.
+    /// Every line. Those behind the first page lie in a temporary file.
     All,
     /// Those of one page. [`Loaded::write_camt`] reads the others again.
     FirstPage,
@@ -48,7 +51,7 @@ pub enum Keep {
 
 /// A statement with a balance for each currency, and every counterparty that its entries tell.
 pub struct Loaded<'a> {
-    /// The period, the balances and the lines that are kept.
+    /// The period, the balances and the lines of the first page.
     pub statement: Statement,
     /// The journal that it is of.
     pub journal: v1::Journal,
@@ -57,21 +60,36 @@ pub struct Loaded<'a> {
     last_seq: u64,
     has_added_counterparties: bool,
     reader: Reader<'a>,
+    /// The further pages that are kept.
+    spool: Spool,
+    pages: Vec<Place>,
     /// The token of the first page that is not kept. Empty: there is none.
     rest_token: String,
     /// The currencies of the lines that are not kept.
     rest_currencies: BTreeSet<String>,
 }
 
-/// Why a camt.053 was not written to its end.
+/// Why a statement was not written to its end.
 #[derive(Debug, thiserror::Error)]
-pub enum CamtError {
+pub enum OutputError {
     /// A page cannot be read again.
     #[error("{0}")]
     Cluster(Failure),
     /// A value has no form in the schema, or the output has failed.
     #[error(transparent)]
     Write(#[from] WriteError),
+}
+
+impl From<Failure> for OutputError {
+    fn from(failure: Failure) -> Self {
+        Self::Cluster(failure)
+    }
+}
+
+impl From<io::Error> for OutputError {
+    fn from(error: io::Error) -> Self {
+        Self::Write(error.into())
+    }
 }
 
 /// Reads a statement to its end. All pages show the journal as of one seq. `waiting` is called while a node builds a day file.
@@ -84,16 +102,15 @@ pub async fn load<'a>(
     keep: Keep,
     waiting: Progress<'a>,
 ) -> Result<Loaded<'a>, Failure> {
-    let is_unpaged = keep == Keep::FirstPage && request.page_size == 0;
-    let page_size = if is_unpaged { PAGE_LINES } else { request.page_size };
+    let page_size = if request.page_size == 0 { PAGE_LINES } else { request.page_size };
     let reader = Reader::new(client, v1::GetStatementRequest { page_size, ..request.clone() }, waiting);
     let mut page = reader.page("").await?;
     let mut has_added_counterparties = reader.add_counterparties(&mut page.lines).await?;
     let last_seq_of = |lines: &[v1::StatementLine]| lines.iter().map(|line| line.seq).max().unwrap_or(0);
     let (mut last_seq, mut unread) = (last_seq_of(&page.lines), first_unread_hold(&page.lines));
-    let (period, mut lines) = (page.period.take().unwrap_or_default(), std::mem::take(&mut page.lines));
+    let (period, lines) = (page.period.take().unwrap_or_default(), std::mem::take(&mut page.lines));
     let rest_token = if keep == Keep::All { String::new() } else { page.next_page_token.clone() };
-    let mut rest_currencies = BTreeSet::new();
+    let (mut rest_currencies, mut spool, mut pages) = (BTreeSet::new(), Spool::default(), Vec::new());
     while !page.next_page_token.is_empty() {
         page = reader.page(&page.next_page_token).await?;
         let mut further = std::mem::take(&mut page.lines);
@@ -103,7 +120,10 @@ pub async fn load<'a>(
         }
         (last_seq, unread) = (last_seq.max(last_seq_of(&further)), unread.or(first_unread_hold(&further)));
         match keep {
-            Keep::All => lines.extend(further),
+            Keep::All => {
+                let page = v1::GetStatementResponse { lines: further, ..Default::default() };
+                pages.push(spool.add(&page.encode_to_vec()));
+            }
             Keep::FirstPage => rest_currencies.extend(further.into_iter().map(|line| line.currency)),
         }
     }
@@ -117,6 +137,8 @@ pub async fn load<'a>(
         last_seq,
         has_added_counterparties,
         reader,
+        spool,
+        pages,
         rest_token,
         rest_currencies,
     })
@@ -130,6 +152,42 @@ impl Loaded<'_> {
             .iter()
             .map(|row| section(row, &self.statement.period, &self.journal))
             .collect()
+    }
+
+    /// The lines that are kept, in one currency or in all.
+    pub fn lines<'s>(
+        &'s self,
+        currency: Option<&'s str>,
+    ) -> impl Iterator<Item = Result<Cow<'s, v1::StatementLine>, Failure>> {
+        let further = self.pages.iter().flat_map(|place| {
+            let page = self
+                .spool
+                .get(*place)
+                .and_then(|bytes| v1::GetStatementResponse::decode(&*bytes).map_err(spool::unreadable));
+            let (lines, failure) =
+                page.map_or_else(|failure| (Vec::new(), Some(failure)), |page| (page.lines, None));
+            lines.into_iter().map(|line| Ok(Cow::Owned(line))).chain(failure.map(Err))
+        });
+        let lines = self.statement.lines.iter().map(|line| Ok(Cow::Borrowed(line))).chain(further);
+        lines.filter(move |line| {
+            line.as_ref().ok().zip(currency).is_none_or(|(line, code)| line.currency == code)
+        })
+    }
+
+    /// Writes the CSV of the lines that are kept.
+    ///
+    /// # Errors
+    /// See [`OutputError`].
+    pub fn write_csv(&self, out: &mut dyn Write, sections: &[Section<'_>]) -> Result<(), OutputError> {
+        let mut csv = StatementCsv::new(out)?;
+        for section in sections {
+            csv.opening(section)?;
+            for line in self.lines(Some(section.account.currency)) {
+                csv.line(section, &*line?)?;
+            }
+            csv.closing(section)?;
+        }
+        Ok(csv.finish().map(drop)?)
     }
 
     /// The id of its camt.053. Equal statements have the same id.
@@ -152,23 +210,25 @@ impl Loaded<'_> {
     /// Writes the camt.053. The pages that are not kept are read once for each of their currencies.
     ///
     /// # Errors
-    /// See [`CamtError`]. The output then lacks its closing tags, so no reader takes it for a statement.
+    /// See [`OutputError`]. The output then lacks its closing tags, so no reader takes it for a statement.
     pub async fn write_camt(
         &self,
         mut out: &mut dyn Write,
         sections: &[Section<'_>],
         heading: &Heading<'_>,
-    ) -> Result<(), CamtError> {
+    ) -> Result<(), OutputError> {
         let mut has_unread_hold = first_unread_hold(&self.statement.lines).is_some();
         camt053::begin(&mut out, heading)?;
         for section in sections {
             let currency = section.account.currency;
             let mut stmt = section.begin_stmt(&mut out, heading)?;
-            lines_of(&self.statement, section).try_for_each(|line| stmt.line(&mut out, line))?;
+            for line in self.lines(Some(currency)) {
+                stmt.line(&mut out, &*line?)?;
+            }
             let mut token =
                 if self.rest_currencies.contains(currency) { self.rest_token.clone() } else { String::new() };
             while !token.is_empty() {
-                let page = self.page_in(currency, &token).await.map_err(CamtError::Cluster)?;
+                let page = self.page_in(currency, &token).await?;
                 has_unread_hold |= first_unread_hold(&page.lines).is_some();
                 page.lines.iter().try_for_each(|line| stmt.line(&mut out, line))?;
                 token = page.next_page_token;
@@ -178,7 +238,7 @@ impl Loaded<'_> {
         // The message's id and the exit code say whether references are missing.
         if has_unread_hold != self.first_unread_hold.is_some() {
             let why = "a store with offloaded holds has gone or come back while the statement was read: run this again";
-            return Err(CamtError::Cluster(Failure::failed(why)));
+            return Err(OutputError::Cluster(Failure::failed(why)));
         }
         Ok(camt053::end(&mut out, heading)?)
     }
@@ -254,23 +314,4 @@ fn section<'a>(
         opening: Balance { date: &period.from_date, amount: minor_units(&row.opening)? },
         closing: Balance { date: &period.to_date, amount: minor_units(&row.closing)? },
     })
-}
-
-/// The lines in the currency of a section.
-pub fn lines_of<'a>(
-    statement: &'a Statement,
-    section: &Section<'a>,
-) -> impl Iterator<Item = &'a v1::StatementLine> {
-    statement.lines.iter().filter(|line| line.currency == section.account.currency)
-}
-
-/// The bytes of the CSV.
-pub fn csv(statement: &Statement, sections: &[Section<'_>]) -> Result<Vec<u8>, WriteError> {
-    let mut csv = StatementCsv::new(Vec::new())?;
-    for section in sections {
-        csv.opening(section)?;
-        lines_of(statement, section).try_for_each(|line| csv.line(section, line))?;
-        csv.closing(section)?;
-    }
-    Ok(csv.finish()?)
 }

@@ -7,24 +7,21 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, ValueEnum};
 use tercet_clearing::Notice;
-use tercet_clearing::statement::{Keep, Section, clearing_house, csv, lines_of, load};
-use tercet_iso20022::write::WriteError;
+use tercet_clearing::amounts::minor_units;
+use tercet_clearing::statement::{Keep, Loaded, OutputError, Section, clearing_house, load};
 use tercet_iso20022::write::camt::Account;
 use tercet_iso20022::write::camt053::Balance;
 use tercet_iso20022::write::xml::Heading;
-use tercet_proto::client::{Client, Statement};
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
 use self::stream::stream_out;
-use crate::common::books::minor_units;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{
-    check_period, describe_period, json_array, json_of, progress, unread_holds, write_out,
-};
+use crate::common::frozen::{check_period, describe_period, json_array, json_of, progress, unread_holds};
 use crate::common::once::parse_date;
-use crate::common::output::{Column, notify, printable, table, utc, warn_if_odd};
+use crate::common::output::{Column, notify, printable, utc, warn_if_odd, write_table};
 use crate::money::format_amount;
 
 /// The forms of a statement.
@@ -120,7 +117,7 @@ pub(crate) async fn statement(client: Client, args: StatementArgs) -> Result<(),
         page_size: args.page_size.unwrap_or(0),
         ..Default::default()
     };
-    // The other forms are written whole: a table needs its widths, and a CSV that broke off could pass for a statement.
+    // The other forms begin when all pages are there: a table needs its widths, and a CSV that broke off could pass for a statement.
     let keep = if format == Format::Camt053 { Keep::FirstPage } else { Keep::All };
     let waiting = progress(args.json);
     let loaded = load(&client, &request, keep, &waiting).await?;
@@ -138,13 +135,23 @@ pub(crate) async fn statement(client: Client, args: StatementArgs) -> Result<(),
     let sections = loaded.sections()?;
     let path = args.out.as_deref();
     match format {
-        Format::Table => write_out(path, &tables(statement, &sections)?)?,
-        Format::Csv => write_out(path, &text_of(csv(statement, &sections))?)?,
+        Format::Table => {
+            stream_out(path, async |out: &mut dyn Write| write_tables(out, &loaded, &sections)).await?
+        }
+        Format::Csv => stream_out(path, async |out: &mut dyn Write| loaded.write_csv(out, &sections)).await?,
         Format::Json => {
             let (period, balances) =
                 (json_of(period, "Period")?, json_array(&statement.balances, "DayBalance")?);
-            let lines = json_array(&statement.lines, "StatementLine")?;
-            write_out(path, &format!(r#"{{"period":{period},"balances":{balances},"lines":{lines}}}"#))?;
+            let write = async |out: &mut dyn Write| {
+                write!(out, r#"{{"period":{period},"balances":{balances},"lines":["#)?;
+                for (at, line) in loaded.lines(None).enumerate() {
+                    let line = json_of(&*line?, "StatementLine")
+                        .map_err(|it| tercet_clearing::Failure::failed(it.message))?;
+                    write!(out, "{}{line}", if at > 0 { "," } else { "" })?;
+                }
+                Ok(writeln!(out, "]}}")?)
+            };
+            stream_out(path, write).await?;
         }
         Format::Camt053 => {
             let owner = sections.iter().map(|section| section.account.owner).find(|owner| !owner.is_empty());
@@ -162,44 +169,50 @@ pub(crate) async fn statement(client: Client, args: StatementArgs) -> Result<(),
     loaded.first_unread_hold.map_or(Ok(()), |seq| Err(Failure::new(Exit::InPart, unread_holds(seq))))
 }
 
-fn text_of(written: Result<Vec<u8>, WriteError>) -> Result<String, Failure> {
-    let bytes = written.map_err(|error| Failure::failed(printable(&error.to_string())))?;
-    String::from_utf8(bytes).map_err(|error| Failure::failed(error.to_string()))
-}
-
-fn tables(statement: &Statement, sections: &[Section<'_>]) -> Result<String, Failure> {
+fn write_tables(
+    out: &mut dyn Write,
+    loaded: &Loaded<'_>,
+    sections: &[Section<'_>],
+) -> Result<(), OutputError> {
     let mut columns = vec![Column::Text("date"), Column::Number("seq")];
     columns.extend(["time", "kind", "counterparty", "reference"].map(Column::Text));
     columns.extend(["debit", "credit", "balance"].map(Column::Number));
-    let mut texts = Vec::new();
-    for section in sections {
+    for (at, section) in sections.iter().enumerate() {
         let Account { name, currency, digits, .. } = section.account;
         let balance = |what: &str, balance: Balance<'_>| {
             let amount = format_amount(balance.amount, digits);
-            [balance.date, "", "", what, "", "", "", "", &amount].map(str::to_owned).to_vec()
+            [Ok([balance.date, "", "", what, "", "", "", "", &amount].map(str::to_owned).to_vec())]
         };
-        let mut rows = vec![balance("opening", section.opening)];
-        for line in lines_of(statement, section) {
-            let amount = format_amount(line.amount.into(), digits);
-            let (debit, credit) =
-                if line.side() == Side::Debit { (amount, String::new()) } else { (String::new(), amount) };
-            rows.push(vec![
-                line.date.clone(),
-                line.seq.to_string(),
-                utc(line.recorded_at_us - line.recorded_at_us.rem_euclid(1_000_000)),
-                line.kind().as_str_name().to_owned(),
-                line.counterparty.clone(),
-                reference_of(line).to_owned(),
-                debit,
-                credit,
-                format_amount(minor_units(&line.balance)?, digits),
-            ]);
-        }
-        rows.push(balance("closing", section.closing));
-        let title = printable(&format!("{name} in {currency}, {}", describe_period(&statement.period)));
-        texts.push(format!("{title}\n{}", table(&columns, &rows)));
+        let rows = || {
+            let lines = loaded.lines(Some(currency)).map(|line| row_of(&*line?, digits));
+            balance("opening", section.opening)
+                .into_iter()
+                .chain(lines)
+                .chain(balance("closing", section.closing))
+        };
+        let title =
+            printable(&format!("{name} in {currency}, {}", describe_period(&loaded.statement.period)));
+        writeln!(out, "{}{title}", if at > 0 { "\n" } else { "" })?;
+        write_table(out, &columns, rows)?;
     }
-    Ok(texts.join("\n\n"))
+    Ok(())
+}
+
+fn row_of(line: &v1::StatementLine, digits: u32) -> Result<Vec<String>, OutputError> {
+    let amount = format_amount(line.amount.into(), digits);
+    let (debit, credit) =
+        if line.side() == Side::Debit { (amount, String::new()) } else { (String::new(), amount) };
+    Ok(vec![
+        line.date.clone(),
+        line.seq.to_string(),
+        utc(line.recorded_at_us - line.recorded_at_us.rem_euclid(1_000_000)),
+        line.kind().as_str_name().to_owned(),
+        line.counterparty.clone(),
+        reference_of(line).to_owned(),
+        debit,
+        credit,
+        format_amount(minor_units(&line.balance)?, digits),
+    ])
 }
 
 /// The one name of a line that a person is most likely to know.

@@ -1,4 +1,4 @@
-//! Writes a camt.053 while it is read, to the places that [`durable::write`] would choose.
+//! Writes a statement line by line, to the places that [`durable::write`] would choose.
 //!
 //! Invariant: a failure or an interrupt leaves the former file and no temporary one. Only what is written in place can get a beginning.
 
@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use tercet_base::durable;
-use tercet_clearing::statement::CamtError;
+use tercet_clearing::statement::OutputError;
 use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::file::NewFile;
 
@@ -20,7 +20,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// Lets `write` fill a file, or else standard output. It is called again if a file turns out not to be replaceable.
 pub(super) async fn stream_out(
     path: Option<&Path>,
-    write: impl AsyncFn(&mut dyn Write) -> Result<(), CamtError>,
+    write: impl AsyncFn(&mut dyn Write) -> Result<(), OutputError>,
 ) -> Result<(), Failure> {
     let Some(path) = path else {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
@@ -33,7 +33,7 @@ pub(super) async fn stream_out(
     }
     let replace = async {
         match as_new_file(path, &write).await {
-            Err(CamtError::Write(WriteError::Io(error)))
+            Err(OutputError::Write(WriteError::Io(error)))
                 if found.is_some()
                     && matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy) =>
             {
@@ -51,8 +51,8 @@ pub(super) async fn stream_out(
 
 async fn as_new_file(
     path: &Path,
-    write: &impl AsyncFn(&mut dyn Write) -> Result<(), CamtError>,
-) -> Result<(), CamtError> {
+    write: &impl AsyncFn(&mut dyn Write) -> Result<(), OutputError>,
+) -> Result<(), OutputError> {
     let mut file = NewFile::create(path).map_err(WriteError::Io)?;
     write(&mut file).await?;
     Ok(file.commit().map_err(WriteError::Io)?)
@@ -60,7 +60,7 @@ async fn as_new_file(
 
 async fn in_place(
     path: &Path,
-    write: &impl AsyncFn(&mut dyn Write) -> Result<(), CamtError>,
+    write: &impl AsyncFn(&mut dyn Write) -> Result<(), OutputError>,
 ) -> Result<(), Failure> {
     let named = |error: io::Error| Failure::failed(format!("{}: {error}", path.display()));
     let mut stream = durable::Stream::create(path).map_err(named)?;
@@ -68,11 +68,11 @@ async fn in_place(
     stream.sync().map_err(named)
 }
 
-fn failure(error: CamtError, of_output: impl FnOnce(io::Error) -> Failure) -> Failure {
+fn failure(error: OutputError, of_output: impl FnOnce(io::Error) -> Failure) -> Failure {
     match error {
-        CamtError::Cluster(failure) => failure.into(),
-        CamtError::Write(WriteError::Io(error)) => of_output(error),
-        CamtError::Write(error) => Failure::failed(printable(&error.to_string())),
+        OutputError::Cluster(failure) => failure.into(),
+        OutputError::Write(WriteError::Io(error)) => of_output(error),
+        OutputError::Write(error) => Failure::failed(printable(&error.to_string())),
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
         fs::write(&path, "former").unwrap();
         let breaks_off = async |out: &mut dyn Write| {
             out.write_all(&vec![b'x'; 1 << 20]).unwrap();
-            Err(CamtError::Cluster(tercet_clearing::Failure::failed("the node is gone")))
+            Err(OutputError::Cluster(tercet_clearing::Failure::failed("the node is gone")))
         };
         assert_eq!(stream_out(Some(&path), breaks_off).await.unwrap_err().message, "the node is gone");
         assert!(fs::read(&path).unwrap() == b"former");
