@@ -14,7 +14,9 @@ use super::calendar::Calendar;
 use super::keys::share_key;
 use super::payload;
 use crate::import::causes::Cause;
-use crate::import::paid::{Division, Paid};
+use crate::import::paid::Division;
+#[cfg(test)]
+use crate::import::paid::Paid;
 use crate::import::read::input::Instruction;
 
 /// A request ends with the entry whose payload reaches this sum.
@@ -141,7 +143,7 @@ impl<'a> Draft<'a> {
             let terms = Terms { amount: Amount { minor_units: *share, ..terms.amount }, ..terms };
             let references =
                 v1::References { instruction_id: back.return_id.to_owned(), ..paid.references.clone() };
-            let Paid { key, content_hash, .. } = paid.clone();
+            let (key, content_hash) = (paid.key.clone(), paid.content_hash.clone());
             let link = Some(Box::new(v1::Link { relation: Relation::Returns.into(), key, content_hash }));
             v1::Entry {
                 kind: Kind::Reversal.into(),

@@ -4,6 +4,7 @@
 //! is guessed, and one that is named without its date is looked for on every date.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use tercet_iso20022::message::{MessageType, Transaction};
 use tercet_ledger::identity::Label;
@@ -43,7 +44,7 @@ pub(crate) enum Found {
 #[derive(Default)]
 struct Searched {
     /// By each of their references, and by their seq in digits.
-    legs: HashMap<String, Vec<Paid>>,
+    legs: HashMap<String, Vec<Arc<Paid>>>,
     /// The same names of the payments that no file can return.
     without_legs: BTreeSet<String>,
     /// Whether the oldest dates could not be searched.
@@ -59,6 +60,7 @@ impl Searched {
     async fn from_entries(books: &Books<'_>, entries: Vec<v1::StoredEntry>) -> Result<Self, ClientError> {
         let mut searched = Self::default();
         for (seq, ids, legs) in held::payments(books, entries).await? {
+            let legs = Vec::from_iter(legs.into_iter().map(Arc::new));
             let names = [seq.to_string(), ids.uetr, ids.transaction_id, ids.end_to_end_id];
             for name in names.into_iter().filter(|it| is_given(it)) {
                 searched.without_legs.extend(legs.is_empty().then(|| name.clone()));
@@ -74,17 +76,17 @@ impl Searched {
             .filter_map(|name| self.legs.get(&name))
             .flatten()
             .filter(|paid| paid.is_named_by(back));
-        let legs = legs.map(|paid| ((paid.seq, &paid.debited, &paid.credited, &paid.currency), paid));
+        let legs = legs.map(|paid| ((paid.seq, &paid.debited, &paid.credited, &paid.currency), &**paid));
         BTreeMap::from_iter(legs).into_values().collect()
     }
 
     /// All POSTs of the payment that this one belongs to, by seq.
-    fn parts_of(&self, paid: &Paid) -> Vec<Paid> {
+    fn parts_of<'s>(&'s self, paid: &'s Paid) -> Vec<&'s Paid> {
         let legs = self.legs.get(strongest_reference(&paid.references)).filter(|_| paid.held.is_some());
         let mut parts =
-            Vec::from_iter(legs.into_iter().flatten().filter(|it| it.is_part_of_same(paid)).cloned());
+            Vec::from_iter(legs.into_iter().flatten().filter(|it| it.is_part_of_same(paid)).map(Arc::as_ref));
         parts.dedup_by_key(|it| it.seq);
-        if parts.is_empty() { vec![paid.clone()] } else { parts }
+        if parts.is_empty() { vec![paid] } else { parts }
     }
 
     /// The only payment of which all that a return says is true. A held one comes as those of its POSTs that the return may mean.
@@ -107,8 +109,13 @@ pub(crate) async fn find(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Res
     let single = Vec::from_iter(returns.iter().copied().filter(|back| back.returned.is_none()));
     let searched = search(books, &single).await?;
     let old_keys = returns.iter().map(|back| {
-        let named =
-            || searched.named(back).into_iter().flat_map(|paid| searched.parts_of(paid)).map(|paid| paid.key);
+        let named = || {
+            searched
+                .named(back)
+                .into_iter()
+                .flat_map(|paid| searched.parts_of(paid))
+                .map(|paid| paid.key.clone())
+        };
         let keys = back
             .returned
             .map_or_else(|| Vec::from_iter(BTreeSet::from_iter(named())), |it| it.part_keys.clone());
@@ -129,7 +136,11 @@ pub(crate) async fn find(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Res
                     break;
                 }
                 let amount = back.amount.map_or(0, |amount| amount.minor_units);
-                Found::Payment(Payment::read(books, parts).await?.divide(back, amount, &named))
+                Found::Payment(
+                    Payment::read(books, parts.into_iter().cloned().collect())
+                        .await?
+                        .divide(back, amount, &named),
+                )
             }
         });
     }
@@ -250,8 +261,10 @@ fn fitting<'p>(back: &Transaction<'_>, named: Vec<&'p Paid>, banks: &Banks) -> R
 
 /// The only one of some payments of which all that a return says is true, or at least one of its POSTs.
 fn one_of<'p>(back: &Instruction<'_>, mut payments: Vec<&'p Paid>) -> Result<Vec<&'p Paid>, Cause> {
-    let first_disagreement = payments.iter().find_map(|paid| paid.disagreement(back));
-    payments.retain(|paid| paid.disagreement(back).is_none());
+    let mut first_disagreement = None;
+    payments.retain(|paid| {
+        paid.disagreement(back).map(|cause| first_disagreement.get_or_insert(cause)).is_none()
+    });
     let is_one =
         |parts: &[&Paid]| parts.first().is_some_and(|first| parts.iter().all(|it| it.is_part_of_same(first)));
     // What agrees with the return comes before what merely does not say.
@@ -333,7 +346,7 @@ mod tests {
         let mut searched = Searched::default();
         for paid in [of(8, "T1", ""), of(9, "T2", ""), of(10, "T2", ""), of(11, "", ""), of(12, "T3", "8")] {
             for name in [paid.seq.to_string(), paid.references.transaction_id.clone()] {
-                searched.legs.entry(name).or_default().push(paid.clone());
+                searched.legs.entry(name).or_default().push(paid.clone().into());
             }
         }
         for (tx_id, clearing_system_reference, expected) in [
