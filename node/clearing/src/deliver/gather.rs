@@ -22,8 +22,9 @@ use crate::failure::Failure;
 use crate::holds::{HoldCache, booked_as, fill};
 use crate::import::sources::Sources;
 
-/// So many entries share a thread for their messages, and the look-ups for their reversals.
-const CHUNK_ENTRIES: usize = 256;
+/// So many entries share a thread for their messages, and the look-ups for their reversals. Each look-up costs the
+/// nodes a round of heartbeats, so a chunk waits until it is full.
+const CHUNK_ENTRIES: usize = 500;
 const CHUNKS_IN_FLIGHT: usize = 4;
 
 /// An entry, and the transaction that was made of it ahead.
@@ -44,7 +45,7 @@ impl<'a> Gatherer<'a> {
         let (declared, journal) = (Arc::new(sorter.declared()), request.journal.clone());
         let holds = HoldCache::new(context.journals, &request);
         let shared = Arc::clone(&declared);
-        let chunks = context.journals.read(request).ready_chunks(CHUNK_ENTRIES).map(move |chunk| {
+        let chunks = context.journals.read(request).chunks(CHUNK_ENTRIES).map(move |chunk| {
             let declared = Arc::clone(&shared);
             context.host.start(move || {
                 let made = |stored: Result<v1::StoredEntry, ClientError>| {
