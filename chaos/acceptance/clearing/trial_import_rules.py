@@ -184,8 +184,8 @@ def senders(cluster):
     journal.expect(files, ["RJCT AG01", "ACSP", "RJCT AG01", "RJCT AG01"], "--sender", C)
     journal.run("account", "delegate", C, "--participant", A)
     journal.expect(files, ["RJCT AG01", "ACSP", "RJCT AG01", "RJCT AG01"], "--sender", C)
-    confirmed = journal.inbox(*files)
-    journal.run("import", confirmed, "--sender", C, *(word for file in confirmed.glob("*.txt") for word in ("--not-repeated", file)))
+    confirmed = sorted(journal.inbox(*files).glob("*.txt"))
+    journal.run("import", *confirmed, "--sender", C, *(word for file in confirmed for word in ("--not-repeated", file)))
     journal.expect(files, ["ACSP"] * 4, "--sender", C)
     journal.expect(files[:1], ["ACSP", "RJCT AG01"], "--sender", A)
     assert journal.balances() == {A: -19, C: 19}

@@ -55,6 +55,9 @@ def rows_with_one_id(j):
         j.expect(first, second, *kept, answers=["ACSP", WAITS], paid=40 * (at + 1))
         if not kept:
             assert j.collected().accounts() == {(B, "tailor"): 40}
+    # A timer's flag would also decide next month's rows.
+    for flags in (("--not-repeated", second), ("--not-repeated", f"{second}#1"), ("--reject", second)):
+        assert "by its own path" in j.tercet("import", "inbox", *flags, code=2)[1]
     j.expect("inbox/baker0.csv", "--not-repeated", "inbox/baker0.csv#1", answers=["ACSP"], paid=160)
     j.expect(first, second, "--reject", first, "--reject", second, answers=["ACSP", "RJCT MS03"], paid=160)
     j.expect("inbox/baker0.csv", second, answers=["ACSP", "RJCT MS03"], paid=160)

@@ -128,11 +128,11 @@ impl<'a> Import<'a> {
     pub fn list(host: &dyn Host, order: &'a Order) -> Result<Self, Failure> {
         let mut files = files::list(host, order)?;
         for name in &order.not_repeated {
-            let (file, selection) = files::select(&mut files, "--not-repeated", name)?;
+            let (file, selection) = files::select(&mut files, &order.paths, "--not-repeated", name)?;
             file.confirmed.push(selection);
         }
         for name in &order.rejected {
-            let (file, selection) = files::select(&mut files, "--reject", name)?;
+            let (file, selection) = files::select(&mut files, &order.paths, "--reject", name)?;
             file.rejected.push(selection);
         }
         Ok(Self { order, files })

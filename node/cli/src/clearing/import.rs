@@ -81,10 +81,10 @@ pub(crate) struct ImportArgs {
     /// transaction is pending
     #[arg(long)]
     assume_same_customers: bool,
-    /// Books what may repeat a booked transaction: the one that the report names so, or all of a file. May be given several times
+    /// Books what may repeat a booked transaction: the one that the report names so, or all of a file that is a PATH itself. May be given several times
     #[arg(long, value_name = "FILE[#POSITION[@DIGEST]]")]
     not_repeated: Vec<String>,
-    /// Rejects for good what has no final answer yet: one transaction, or all of a file. May be given several times
+    /// Rejects for good what has no final answer yet: the transaction that the report names so, or all of a file that is a PATH itself. May be given several times
     #[arg(long, value_name = "FILE[#POSITION[@DIGEST]]")]
     reject: Vec<String>,
     /// CSV, xlsx: a further status that asks for the payment. A row with an unknown one is pending. May be given several times

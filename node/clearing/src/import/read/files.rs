@@ -123,9 +123,11 @@ pub(crate) fn list(host: &dyn Host, order: &Order) -> Result<Vec<InputFile>, Fai
 /// Transactions of a file, by position and digest. No position means all, and an empty digest any.
 pub(crate) type Selection = (Option<usize>, String);
 
-/// The file and the transactions that the value of a flag names.
+/// The file and the transactions that the value of a flag names. Without a digest, the file must be one of `paths` itself: in a folder,
+/// other payments may have arrived under its name since the operator looked.
 pub(crate) fn select<'f>(
     files: &'f mut [InputFile],
+    paths: &[PathBuf],
     flag: &str,
     name: &str,
 ) -> Result<(&'f mut InputFile, Selection), Failure> {
@@ -140,6 +142,14 @@ pub(crate) fn select<'f>(
     });
     let unlisted = format!("{flag} {}: that is no file of this import", printable(name));
     let (at, position, digest) = found.ok_or(Failure::input(unlisted))?;
+    let real = files[at].path.canonicalize().ok();
+    if digest.is_empty() && !paths.iter().any(|path| path.canonicalize().ok() == real) {
+        return Err(Failure::input(format!(
+            "{flag} {}: in a folder, that would also decide whatever arrives later under this name. Name each transaction as the report \
+             does, or import this file by its own path",
+            printable(name)
+        )));
+    }
     Ok((&mut files[at], (position, digest.to_owned())))
 }
 
