@@ -228,18 +228,22 @@ def hole(dir):
         lost = sum(not is_readable(node, "one", seq) for seq in range(1, 61 + SETUP_SEQS))
         assert 5 < lost < 30
         backup("run", "--once", *ACCEPT_LOSS)
-        assert not backup("verify", *endpoint(node), code=6)["ok"]
-        assert backup("verify", "--deep", *endpoint(node), *ACCEPT_LOSS)["ok"]
+        refused = backup("verify", *endpoint(node), code=6)
+        assert not refused["ok"]
+        # An acceptance stays in a timer, so it must not cover one record more.
+        records = sum(hole["last_index"] - hole["first_index"] + 1 for hole in refused["clusters"][0]["lost_records"])
+        assert not backup("verify", *endpoint(node), "--accept-loss", str(records - 1), code=6)["ok"]
+        assert backup("verify", "--deep", *endpoint(node), "--accept-loss", str(records))["ok"]
         cluster.book(node, "newest", ["one", "idle"], 1)
-        assert drill(backup, code=6)["verdict"].startswith("failed: lost on every node")
-        report = drill(backup, *ACCEPT_LOSS)
+        assert drill(backup, "--accept-loss", str(records - 1), code=6)["verdict"].startswith("failed: lost on every node")
+        report = drill(backup, "--accept-loss", str(records))
         assert (report["unreadable"], report["missing"]) == (lost + 5, 2), report
         run_tercet("drill", "verify", cluster.dir / "drill/report.json", *endpoint(node))
 
         file, certificate = dir / "position.json", tercet("certificate", "show", *endpoint(node))
         file.write_text(json.dumps(certificate))
         text = tercet_says("certificate", "verify", file, *endpoint(node), code=6)
-        run_tercet("certificate", "verify", file, *endpoint(node), *ACCEPT_LOSS)
+        run_tercet("certificate", "verify", file, *endpoint(node), "--anyway=lost-records", "--reason", "no copy is left")
         assert f"one: {lost} entries (seq" in text and f"idle: 5 entries (seq {SETUP_SEQS + 1} to {SETUP_SEQS + 5})" in text, text
         for journal in certificate["journals"]:
             file.write_text(json.dumps(certificate | {"journals": [journal | {"chain_hash": "00" * 32}]}))

@@ -10,7 +10,8 @@ from kit import TERCET, eventually, json_lines, run_tercet, wait_for
 
 JOURNAL = "ledger"
 PLANTED = b"a-planted-payload-that-no-object-may-show"
-ACCEPT_LOSS = ("--anyway=lost-records", "--reason", "no copy is left")
+# More records than any trial loses.
+ACCEPT_LOSS = ("--accept-loss", "1000000")
 
 
 def tercet(*arguments, code=0, env=None, warnings=None):

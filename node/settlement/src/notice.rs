@@ -40,7 +40,7 @@ macro_rules! notices {
 notices! {
     // Any command.
     OddName "odd-name" "The node refuses a new name that is not plain, so the name is either known or leads to a refusal.",
-    Overridden "overridden" "It repeats a doubt that somebody has overridden by name, with a reason.",
+    Overridden "overridden" "It repeats a doubt that somebody has overridden by name, or a loss that somebody has accepted.",
     Retrying "retrying" "A request or a round of the backup is repeated. If that never succeeds, the exit code or the nodes' alarm of a stale backup says so.",
     SpareKey "spare-key" "One of several keys is missing or does not fit. Another one opens the data, or the command fails.",
     Context "context" "It is about the file of contexts on this machine, and nothing is sent to a cluster.",

@@ -14,7 +14,6 @@ use tercet_backup::{
     BackupError, ClusterId, Damage, Round, Settings, Store, StoreRequest, View, Writer, Written,
 };
 use tercet_clearing::Notice;
-use tercet_clearing::overrides::Doubt;
 use tercet_datadir::codec::CUTS;
 use tercet_storage::cipher::WrappingKeys;
 use tokio::signal::unix::{SignalKind, signal};
@@ -23,9 +22,8 @@ use super::begin;
 use super::checkpoints::{When, no_checkpoint, run_beside, take_due};
 use super::nodes::connect;
 use super::words::{damage_json, lost_records, named, point_json, point_text};
-use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
-use crate::common::doubted::stop_unless;
+use crate::common::doubted::{AcceptedLoss, records_in};
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::{KeyArgs, VaultArgs};
 use crate::common::output::{counted, even_unread, notify, print, printable, report_failure};
@@ -97,7 +95,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
     checkpoint: When,
     #[command(flatten)]
-    anyway: AnywayArgs,
+    loss: AcceptedLoss,
     #[command(flatten)]
     endpoint: EndpointArgs,
     /// Prints one JSON object for each point
@@ -215,9 +213,8 @@ impl Runner {
                     }
                     let lost = lost_records(&round.holes);
                     if is_once {
-                        let given = self.args.anyway.given()?;
                         return lost.map_or(Ok(()), |why| {
-                            stop_unless(&given, Doubt::LostRecords, Exit::InPart, &why)
+                            self.args.loss.ensure_covers(records_in(&round.holes), &why)
                         });
                     }
                     lost.iter().for_each(|why| notify(Notice::BackupDamaged, why));

@@ -11,16 +11,14 @@ use serde_json::{Value, json};
 use tercet_backup::cluster::{Live, Nodes};
 use tercet_backup::{BackupError, Damage, Repository, Verified, View};
 use tercet_clearing::Notice;
-use tercet_clearing::overrides::Doubt;
 use tercet_proto::v1::BackupStatus;
 
 use super::compare::compare;
 use super::deep::check_point;
 use super::nodes::connect;
 use super::words::{damage_json, lost_records, named, point_json, point_text, span};
-use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
-use crate::common::doubted::stop_unless;
+use crate::common::doubted::{AcceptedLoss, records_in};
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, even_unread, notify, print, printable, progress_counter};
@@ -63,7 +61,7 @@ pub(crate) struct VerifyArgs {
     #[arg(long, value_name = "SPAN", value_parser = span, conflicts_with = "offline")]
     max_age: Option<Duration>,
     #[command(flatten)]
-    anyway: AnywayArgs,
+    loss: AcceptedLoss,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
@@ -77,10 +75,11 @@ struct Report {
     damage: Vec<Damage>,
     problems: Vec<String>,
     lost: Vec<String>,
+    lost_records: u64,
 }
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
-    let (store, keys, given) = (args.store.store()?, args.keys.load(), args.anyway.given()?);
+    let (store, keys) = (args.store.store()?, args.keys.load());
     let mut nodes = (!args.offline).then(|| connect(&args.endpoint)).transpose()?;
     let mut live = nodes.as_mut().map(Nodes::look).transpose().map_err(|error| {
         Failure::from(error).while_doing(
@@ -133,7 +132,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         (false, false) => "the clusters that were read are intact",
     };
     report.lines.extend(is_intact.then(|| verdict.to_owned()));
-    let is_complete = closed.is_empty() && (report.lost.is_empty() || given.allows(Doubt::LostRecords));
+    let is_complete = closed.is_empty() && (report.lost.is_empty() || args.loss.covers(report.lost_records));
     let json = || {
         json!({ "ok": is_intact && is_complete, "compared": !args.offline, "clusters": report.clusters })
             .to_string()
@@ -147,7 +146,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Verification, [report.problems, report.lost].concat().join("; ")));
     }
     if !report.lost.is_empty() {
-        stop_unless(&given, Doubt::LostRecords, Exit::InPart, &report.lost.join("; "))?;
+        args.loss.ensure_covers(report.lost_records, &report.lost.join("; "))?;
     }
     left_out(&closed).map_or(Ok(()), Err)
 }
@@ -220,6 +219,7 @@ fn check(
         report.lines.push(line);
     }
     report.lost.extend(lost_records(&verified.holes));
+    report.lost_records = report.lost_records.saturating_add(records_in(&verified.holes));
     let holes = verified.holes.iter().flat_map(|holes| {
         holes.lost.iter().map(
             |lost| json!({ "group": holes.group, "first_index": lost.start(), "last_index": lost.end() }),

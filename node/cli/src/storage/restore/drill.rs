@@ -28,7 +28,7 @@ use super::sources::Sources;
 use super::target::parse_epoch;
 use crate::common::anyway::AnywayArgs;
 use crate::common::connect::EndpointArgs;
-use crate::common::doubted::stop_unless;
+use crate::common::doubted::{AcceptedLoss, records_in, stop_unless};
 use crate::common::drills::{describe_restore, record};
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
@@ -87,6 +87,8 @@ pub(crate) struct DrillArgs {
     timeout: Duration,
     #[command(flatten)]
     anyway: AnywayArgs,
+    #[command(flatten)]
+    loss: AcceptedLoss,
     /// Prints the report as one JSON object
     #[arg(long)]
     json: bool,
@@ -106,19 +108,19 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
             "--endpoint or TERCET_ENDPOINT names the cluster {id}, not {named}"
         )));
     }
-    let (begun, is_json, given) = (Timestamp::now(), args.json, args.anyway.given()?);
+    let (begun, is_json, given, loss) = (Timestamp::now(), args.json, args.anyway.given()?, args.loss);
     let reached = live.as_ref().and_then(|live| live.as_ref().ok());
     let now_us = tercet_backup::now_us().saturating_add(reached.map_or(0, |live| live.correction_us));
     let reached = reached.cloned();
-    let (Drill { mut report, checks, first_us, other_history, lost, .. }, out) =
+    let (Drill { mut report, checks, first_us, other_history, lost, lost_records, .. }, out) =
         blocking(move || rehearse(&args, reached.as_ref(), begun, now_us)).await?;
     let age_us = first_us.and_then(|first_us| u64::try_from(now_us.saturating_sub(first_us)).ok());
     report.mark_untested(age_us.map(|age_us| ms(Duration::from_micros(age_us))));
     report.conclude(&checks);
     let has_failed = !report.passed();
-    let doubts = [(Doubt::LostRecords, lost), (Doubt::OtherHistory, other_history)];
-    let doubts = Vec::from_iter(doubts.into_iter().filter_map(|(doubt, why)| Some((doubt, why?))));
-    if let Some((_, why)) = doubts.iter().find(|(doubt, _)| !has_failed && !given.allows(*doubt)) {
+    let unaccepted = lost.as_ref().filter(|_| !loss.covers(lost_records));
+    let doubted = other_history.as_ref().filter(|_| !given.allows(Doubt::OtherHistory));
+    if let Some(why) = unaccepted.or(doubted).filter(|_| !has_failed) {
         report.verdict = format!("failed: {why}");
     }
     let json = write_restore(&out, &mut report)?;
@@ -138,7 +140,8 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
     if has_failed {
         return Err(Failure::new(Exit::Verification, format!("drill {}: {}", report.drill, report.verdict)));
     }
-    doubts.iter().try_for_each(|(doubt, why)| stop_unless(&given, *doubt, Exit::InPart, why))?;
+    lost.iter().try_for_each(|why| loss.ensure_covers(lost_records, why))?;
+    other_history.iter().try_for_each(|why| stop_unless(&given, Doubt::OtherHistory, Exit::InPart, why))?;
     recorded.map_err(|failure| Failure { exit: Exit::InPart, ..failure })?;
     if report.not_tested.is_empty() {
         return Ok(());
@@ -272,6 +275,7 @@ fn rehearse(
         checks: Vec::new(),
         other_history,
         lost: None,
+        lost_records: 0,
         dated: None,
         first_us: None,
         chosen_after: began.elapsed(),
@@ -305,6 +309,8 @@ struct Drill {
     other_history: Option<String>,
     /// Names the entries that are lost on every node.
     lost: Option<String>,
+    /// The number of records in the point's holes.
+    lost_records: u64,
     /// None until the point is planned.
     dated: Option<Dated>,
     /// When the history began. None: not known, or not needed.
@@ -370,6 +376,7 @@ impl Drill {
             let point = repository.point(name)?;
             let (url, successor) = (&self.report.backup, stand_in(point.groups.len())?);
             let holes = repository.holes(&point)?;
+            self.lost_records = records_in(&holes);
             // The next step reads all that this one leaves unread.
             let reading = if holes.is_empty() { Reading::Quick } else { Reading::Partial };
             let resumer = Resumer::new(host, repository, &point, reading);
