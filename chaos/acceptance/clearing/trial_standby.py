@@ -54,8 +54,9 @@ def standby(node, dir):
     uncollected = files(j.dir / "out")
     shutil.rmtree(j.dir / "out")
     for _ in range(2):
-        j.tercet("deliver", "--out", "spare", "--originals", "inbox", "--last-file", last_files(j.banks))
+        (delivered,) = j.rows("deliver", "--out", "spare", "--originals", "inbox", "--last-file", last_files(j.banks))
         assert files(j.dir / "spare") == uncollected
+        assert delivered["payments"] == 4, "of the last six payments, A has collected two"
     hand_over(j.banks, j.dir / "spare")
     j.check()
     assert "no participant" in j.tercet("deliver", "--out", "spare", "--last-file", "NOBODY=1", code=2)[1]

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a file has one form, session and currency, in the order of the journal; a batch is bounded in entries and in bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::io::Write;
 
 use serde::{Deserialize, Serialize};
@@ -225,6 +225,24 @@ impl Batch {
             size_of::<Line>() + row.details.len() + texts.iter().map(|text| text.len()).sum::<usize>();
         let line = Line { row, seq: booked.seq, amount: booked.amount, texts: texts.map(str::to_owned) };
         self.content(form, booked, session).lines.push(line);
+    }
+
+    /// The payments, and the reversals, that some of its files credit. An entry with several payees counts once.
+    pub(super) fn credited_in<'a>(&self, files: impl Iterator<Item = &'a Address>) -> (u64, u64) {
+        let (mut payments, mut reversals, mut seen) = (0, 0, HashSet::new());
+        for (address, content) in files.filter_map(|address| self.files.get_key_value(address)) {
+            match address.form {
+                Form::Pacs008 | Form::Pacs009 => payments += content.count,
+                Form::Pacs004 => reversals += content.count,
+                Form::Credits => {
+                    for line in content.lines.iter().filter(|line| seen.insert(line.seq)) {
+                        *if line.row.original_seq.is_none() { &mut payments } else { &mut reversals } += 1;
+                    }
+                }
+                Form::Debits => {}
+            }
+        }
+        (payments, reversals)
     }
 
     /// Writes one of its files, which is its bank's `number`th.

@@ -131,7 +131,7 @@ impl Run<'_> {
             return self.stage(Files::default(), skipped).await.map(|_| Some(Counts::default()));
         }
         let Some(files) = self.files_of(plan).await? else { return Ok(None) };
-        let counts = files.batch.counts;
+        let counts = files.counts_of(|file| is_wanted((file.bank.as_str(), file.number)));
         let found = self.stage(files, skipped).await?;
         Ok((!matches!(plan.step, Step::Entries { checksum, .. } if checksum != found)).then_some(counts))
     }

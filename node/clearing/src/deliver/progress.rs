@@ -9,7 +9,7 @@ use tercet_iso20022::write::WriteError;
 use tercet_iso20022::write::file::{FileNames, file_name};
 use tercet_proto::canonical::{Hash, sha256};
 
-use super::batch::{Address, Batch, Sender, Status, write_statuses};
+use super::batch::{Address, Batch, Counts, Sender, Status, write_statuses};
 use crate::text::hex;
 
 pub(super) const NUMBER_DIGITS: usize = 8;
@@ -73,6 +73,17 @@ pub(super) struct Files {
 }
 
 impl Files {
+    /// The batch's counts, with only the payments and reversals of some files.
+    pub(super) fn counts_of(&self, is_counted: impl Fn(&File) -> bool) -> Counts {
+        let addresses =
+            self.list.iter().filter(|file| is_counted(file)).filter_map(|file| match &file.body {
+                Body::Entries(address) => Some(address),
+                Body::Statuses(_) => None,
+            });
+        let (payments, reversals) = self.batch.credited_in(addresses);
+        Counts { payments, reversals, ..self.batch.counts }
+    }
+
     pub(super) fn bytes(&self, file: &File) -> Result<Vec<u8>, WriteError> {
         let mut out = Vec::new();
         match &file.body {
