@@ -1,4 +1,4 @@
-"""All disks full at once: appends are refused, everything else goes on: reads, elections, restarts.
+"""A full leader hands over. With all disks full, appends are refused, and everything else goes on: reads, elections, restarts.
 
 Each node's directory is a small file system of its own, in a namespace of the trial's own; where none can be made it is skipped.
 """
@@ -19,8 +19,13 @@ def trial(dir):
         cluster.start()
         follower = cluster.followers()[0]
         follower.client.create_journal("j")
-        follower.client.append("j", [f"k{n}" for n in range(50)])
+        follower.client.append("j", [f"k{n}" for n in range(49)])
         wait_for_each(cluster, "has its ballast", lambda node: (node.dir / "BALLAST").exists())
+
+        full = cluster.leader()
+        fill(disks[full.name])
+        wait_until_noticed([full])
+        wait_for("a leader with room takes appends", lambda: reason_of(lambda: follower.client.append("j", ["k49"])) is None)
 
         for disk in disks.values():
             fill(disk)

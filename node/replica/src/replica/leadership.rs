@@ -7,6 +7,8 @@
 //! locally, and the memory for waiting ones is limited. While its disk is stalled, the node is not a candidate for any leader
 //! (`Group::candidates`). After that it first has to be stable for a while again.
 //!
+//! A leader with a full disk hands over if a majority has room. Disks that fill up together cause no move, which would use their last space.
+//!
 //! A leader that is slow while another voter is sound ([`super::promptness`]) steps down for it. Leadership does not return to a slow
 //! voter, nor from within the site to its zone.
 //!
@@ -62,7 +64,7 @@ pub(super) async fn keep(replica: Arc<Replica>, group: u32) {
 struct Keeper {
     replica: Arc<Replica>,
     policy: LeadershipPolicy,
-    /// Decides when a slow leader steps down.
+    /// Decides when a slow or full leader gives leadership away.
     flight: LeadershipPolicy,
     /// The voters that were last reported as slow.
     slow: BTreeSet<u64>,
@@ -134,6 +136,15 @@ impl Keeper {
         let verdict =
             replica.probes.verdict(own, &candidates.iter().map(|one| one.node_id).collect(), is_loaded);
         self.report_slow(group, &verdict.slow);
+        let with_room = replica.room().state().tight.and_then(|_| majority_with_room(own, &candidates));
+        if let Some(with_room) = with_room {
+            if let Some(to) = self.flight.look(self.origin.elapsed(), own, &with_room)
+                && !self.hand_over(group, to, "this node's disk is full").await
+            {
+                self.flight.transfer_failed(self.origin.elapsed());
+            }
+            return;
+        }
         if let Some(to) = self.flight.look(self.origin.elapsed(), own, &refuges(own, &candidates, &verdict)) {
             return self.step_down(group, to).await;
         }
@@ -200,15 +211,32 @@ impl Keeper {
     /// limited number of waiting requests. It must not step down for good: its disk may recover while all other nodes are down.
     async fn leave(&mut self, group: &Group, still: Duration) {
         let Some(to) = refuge(self.replica.id(), &self.candidates(group)) else { return };
-        let name = self.replica.name_of(to);
         let why = format!("no write of this node's disk has finished for {} ms", still.as_millis());
+        self.hand_over(group, to, &why).await;
+    }
+
+    /// Returns whether this node has ceased to lead.
+    async fn hand_over(&mut self, group: &Group, to: u64, why: &str) -> bool {
+        let name = self.replica.name_of(to);
         self.replica.event(group.id(), "leader_moving", format!("leadership goes to {name}: {why}"));
         if let Err(refusal) = group.transfer_leader(to, TRANSFER_TIMEOUT).await
             && group.is_leader()
         {
             self.replica.event(group.id(), "leader_not_moved", format!("{name} does not lead: {refusal}"));
+            return false;
         }
+        true
     }
+}
+
+/// The candidates as a full leader ranks them: every fit voter is better than itself. None: those are no majority, so no leader could take
+/// appends. A voter with a full disk is not fit.
+fn majority_with_room(own: u64, candidates: &[Candidate]) -> Option<Vec<Candidate>> {
+    let ranked = |one: &Candidate| {
+        if one.node_id == own { Candidate { preference: u32::MAX, fit: false, ..*one } } else { *one }
+    };
+    let ranked = Vec::from_iter(candidates.iter().map(ranked));
+    (ranked.iter().filter(|one| one.fit).count() > ranked.len() / 2).then_some(ranked)
 }
 
 /// The candidates as a slow leader ranks them: every sound voter is better than itself. One that lags behind will do if no other does, because
