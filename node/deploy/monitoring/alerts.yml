@@ -393,6 +393,15 @@ groups:
         annotations:
           summary: "Journal {{ $labels.journal }} has never been delivered to the banks."
           runbook_url: docs/operate/troubleshooting.md#delivery-has-stopped
+      # No node sees these runs, so this needs node_exporter with `--collector.systemd` on their machines. A unit is not failed while it runs again.
+      - alert: TercetTimerFailed
+        expr: max_over_time(node_systemd_unit_state{name=~"tercet-.+[.]service", state="failed"}[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.name }} on {{ $labels.instance }} has failed. Read `journalctl -u {{ $labels.name }}` there."
+          runbook_url: docs/operate/monitoring.md#set-alarms
       - alert: TercetHoldOverdue
         expr: avg by (job, journal) (tercet_journal{what="hold_overdue_seconds"} > bool 90) > 0.5
         for: 30s

@@ -443,6 +443,25 @@ tests:
         eval_time: 72m
         exp_samples: []
 
+  - name: a timer that keeps failing is named, and one that has failed once is not
+    interval: 1m
+    input_series:
+      - { series: 'node_systemd_unit_state{job="node", name="tercet-import@A.service", state="failed"}', values: "1 0 1 1 0 1 1 0 1 1 0x10" }
+      - { series: 'node_systemd_unit_state{job="node", name="tercet-import@B.service", state="failed"}', values: "0x5 1 0x13" }
+      - { series: 'node_systemd_unit_state{job="node", name="tercet-backup-verify.service", state="failed"}', values: "1x20" }
+      - { series: 'node_systemd_unit_state{job="node", name="tercet-backup.service", state="active"}', values: "1x20" }
+      - { series: 'node_systemd_unit_state{job="node", name="other.service", state="failed"}', values: "1x20" }
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="TercetTimerFailed", name="tercet-backup-verify.service"}', value: 1 }
+          - { labels: '{alertname="TercetTimerFailed", name="tercet-import@A.service"}', value: 1 }
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="TercetTimerFailed", name="tercet-backup-verify.service"}', value: 1 }
+
   - name: each alarm of clearing fires, and ends
     interval: 1m
     input_series:
