@@ -56,8 +56,8 @@ const CONFLICTS: &str = "conflicts";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tercet append --journal payments --file day.ndjson
-  produce-entries | tercet append --journal payments --file - --json > receipts.ndjson
+  tercet append --journal interbank --file day.ndjson
+  produce-entries | tercet append --journal interbank --file - --json > receipts.ndjson
 
 A line is the protobuf JSON of tercet.v1.Entry:
   {\"key\":\"k1\",\"kind\":\"payment\",\"businessDate\":\"2026-01-05\",\"postings\":[
