@@ -1,5 +1,6 @@
 //! What verbs of several folders share: output, exit codes, connecting, arguments and views. It imports none of them.
 
+pub(crate) mod accepted_loss;
 pub(crate) mod advice;
 pub(crate) mod anyway;
 pub(crate) mod approvals;
