@@ -5,6 +5,7 @@
 //! refuses becomes one without effect, and this is final for its key.
 
 mod conflicts;
+mod outcome;
 
 use std::mem::take;
 
@@ -16,6 +17,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 
 use self::conflicts::{Conflict, conflict_refusal};
+pub use self::outcome::EntryOutcome;
 use super::booking::{Effects, Target};
 use super::claims;
 use super::clearing::Pending;
@@ -29,55 +31,6 @@ use crate::ledger::journal::days::Booking;
 use crate::ledger::journal::keys::{JournalKey, Keys, READ_AHEAD};
 use crate::ledger::storage::key_record::{CONTENT_BYTES, KeyRecord};
 use crate::ledger::storage::store::LedgerError;
-
-/// The result for one entry of an append.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EntryOutcome {
-    /// Appended now.
-    New {
-        /// Its sequence number.
-        seq: u64,
-        /// Decides whether another entry has the same content.
-        content_hash: Hash,
-        /// SHA-256(client part || store part).
-        entry_hash: Hash,
-        /// SHA-256(previous chain hash || entry hash).
-        chain_hash: Hash,
-        /// When it was recorded, microseconds since 1970.
-        recorded_at_us: i64,
-        /// Where it lies.
-        booking: Booking,
-        /// Whether it is booked.
-        result: EntryResult,
-    },
-    /// Its key was known with equal content. Hashes and time are rebuilt from the log.
-    Replayed {
-        /// The original's sequence number.
-        seq: u64,
-    },
-    /// Its key belongs to an entry with other content, or its unique reference to another entry. It adds nothing; the others of its request do.
-    Conflict {
-        /// The sequence number of that entry.
-        seq: u64,
-    },
-    /// It may repeat another entry. It adds nothing; the others of its request do.
-    Doubt {
-        /// The sequence number of that entry.
-        seq: u64,
-    },
-}
-
-impl EntryOutcome {
-    /// The sequence number of the entry that has the key.
-    #[must_use]
-    pub const fn seq(&self) -> u64 {
-        match self {
-            Self::New { seq, .. } | Self::Replayed { seq } | Self::Conflict { seq } | Self::Doubt { seq } => {
-                *seq
-            }
-        }
-    }
-}
 
 /// The content of the entry that another one is about.
 pub(crate) struct Witness<'p> {
