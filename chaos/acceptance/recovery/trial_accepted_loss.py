@@ -6,7 +6,7 @@ Was: the disk lost more before the restart, and the node gave up more than anybo
 import json
 import re
 
-from kit import CITY, NEAR_RTT_MS, SETUP_SEQS, Cluster, run_tercet, wait_for
+from kit import CITY, NEAR_RTT_MS, SETUP_SEQS, Cluster, wait_for
 from kit.damage import flip_in_log
 from kit.runbooks import assert_shown
 from kit.takeover import accept, plan_of, refused_takeover
@@ -36,7 +36,6 @@ def trial(dir):
         planned, confirmed = accept(remote, last)
         assert_shown("--accept-loss 0:214 --plan", planned)
         assert_shown("--accept-loss 0:214 --confirm", confirmed)
-        assert "restart it" in run_tercet("takeover", "--resume", "--endpoint", remote.endpoint, code=6).stderr
         assert "given up for this takeover" in refused_takeover(remote, "--abort")
 
         remote.stop()

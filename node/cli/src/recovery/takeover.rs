@@ -7,11 +7,11 @@ use tercet_proto::refusal::Cause;
 use tercet_proto::roles::Standing;
 use tercet_proto::v1;
 
-use crate::common::advice::{advised, advised_for};
+use crate::common::advice::advised_for;
 use crate::common::approvals::{ApprovalArgs, call};
 use crate::common::connect::EndpointArgs;
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::{Column, hex, print, printable, table, utc};
+use crate::common::exit::Failure;
+use crate::common::output::{Column, hex, print, table, utc};
 use crate::recovery::abandoned::login_name;
 use crate::recovery::premises::{self, PREMISES};
 
@@ -40,7 +40,7 @@ will do. Look at the plan first: it changes nothing, and says what would be give
 Until they hear of the takeover they may go on; then they are fenced.
 
 A node that was killed meanwhile goes on with --resume, unless the city answers again. With --abort it takes part again, as long as nothing is
-fixed. Exit code 6: after --accept-loss, the node has stopped, and waits for its restart.")]
+fixed.")]
 pub(crate) struct TakeoverArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -120,13 +120,6 @@ pub(crate) async fn takeover(args: TakeoverArgs) -> Result<(), Failure> {
         let mut failure = Failure::from(error);
         if may_have_begun {
             failure.message = advised_for(&failure.message, Cause::TakeoverBegun);
-        }
-        // The node has recorded the decision and has stopped, so something was done.
-        if let Some(refusal) =
-            failure.refusal.as_deref().filter(|it| it.cause() == Some(Cause::RestartNeeded))
-        {
-            failure.message = advised(&printable(&refusal.message), refusal);
-            failure.exit = Exit::InPart;
         }
         failure
     })?;
