@@ -122,7 +122,7 @@ def metrics_and_dashboard(prometheus):
     for name, kind in TYPES.items():
         assert prometheus.get("metadata", metric=f"tercet_{name}")[f"tercet_{name}"][0]["type"] == kind, name
     # A scrape that times out on a busy machine hides that node's series until the next one.
-    ((info, _),) = wait_for("c1's labels", lambda: prometheus.query('tercet_node_info{node="c1"}'), pause=0.2)
+    ((info, _),) = wait_for("c1's labels", lambda: prometheus.query('tercet_node_info{node="c1"}') or None, pause=0.2)
     assert (info["cluster"], info["site"], info["zone"]) == ("outside", "west", "c") and info["version"], info
     losses = lambda: {(one["kind"], one["name"], one["class"]) for one, _ in prometheus.query("tercet_loss_rpo_entries")}
     wait_for("the losses of a zone and a site", lambda: {("zone", "a", "city"), ("site", "east", "geo")} <= losses(), pause=0.2)
@@ -138,7 +138,7 @@ def metrics_and_dashboard(prometheus):
         assert rule["health"] == "ok", rule
         # This cluster offloads nothing, no site is away yet, and trial_calendar looks for the selectors of clearing.
         for selector in re.findall(r"tercet_(?!offload|journal|calendar|site_away)\w+(?:\{[^}]*\})?", rule["query"]):
-            wait_for(f"{rule['name']} has its {selector}", lambda selector=selector: prometheus.query(selector), pause=0.2)
+            wait_for(f"{rule['name']} has its {selector}", lambda selector=selector: prometheus.query(selector) or None, pause=0.2)
     return len(queries)
 
 
