@@ -21,6 +21,7 @@ use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, note};
 use crate::kept::Kept;
 use crate::load::{BUSINESS_DATE, CURRENCY};
+use crate::progress::say_default_journals;
 use crate::settings::Setup;
 pub(crate) use crate::setup::entry;
 use crate::setup::{declare, journal};
@@ -122,6 +123,7 @@ impl ClearingArgs {
 /// Runs the benchmark and prints its figures.
 pub(crate) fn run(args: &ClearingArgs) -> Result<()> {
     args.check().context(WrongUsage)?;
+    say_default_journals();
     let mut figures = None;
     let ended = args.bed.run(args.batch * ENTRY_BYTES, async |bed: &mut Bed| {
         figures = Some(measure(args, bed).await?);

@@ -70,7 +70,10 @@ pub(crate) fn run(args: &CommandsArgs) -> Result<()> {
         if let Work::Client(load) = step.work
             && let Err(why) = programs.iter().try_for_each(|program| load.language.probe(program))
         {
-            say(&format!("{} is not measured: {why:#}", step.name));
+            say(&format!(
+                "{} is not measured: {why:#}. bench/README.md#commands says what clients need",
+                step.name
+            ));
             not_measured.insert(step.name, format!("{why:#}"));
         } else {
             wanted.push(step.name);
@@ -112,6 +115,10 @@ impl Run<'_> {
 
     fn turn(&mut self, steps: &[&Step], program: usize, size: usize) -> Result<()> {
         let tercet = &self.programs[program];
+        say(&format!(
+            "{} at {size}",
+            Vec::from_iter(steps.iter().map(|step| step.name).filter(|name| !name.is_empty())).join(", ")
+        ));
         let mut bed_args = self.args.bed.clone();
         bed_args.tercet = Some(tercet.clone());
         let files = scratch::directory(bed_args.dir(), "commands")?;

@@ -244,7 +244,8 @@ impl fmt::Display for Figures {
         let row = |name: &str, latency: &Latency, rest: [String; 3]| {
             let [floor, ratio, mark] = rest;
             let count = latency.count.to_string();
-            let [p50, p99, max] = [latency.p50_us, latency.p99_us, latency.max_us].map(shown);
+            let [p50, p99, max] = [latency.p50_us, latency.p99_us, latency.max_us]
+                .map(|us| if latency.count == 0 { String::new() } else { shown(us) });
             vec![name.to_owned(), count, p50, p99, max, floor, ratio, mark]
         };
         let none = || [const { String::new() }; 3];
@@ -257,7 +258,7 @@ impl fmt::Display for Figures {
         for class in &self.classes {
             let rest = [
                 shown(class.floor_p50_us),
-                format!("{:.2}", class.p50_over_floor),
+                if class.append.count == 0 { String::new() } else { format!("{:.2}", class.p50_over_floor) },
                 format!("{:.1}", class.p50_over_floor_max),
             ];
             rows.add_row(row(&format!("class {}", class.class), &class.append, rest));

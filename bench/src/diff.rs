@@ -47,7 +47,7 @@ const WORK: [&str; 17] = [
 /// Arguments of `tercet-bench diff`.
 #[derive(Debug, Args)]
 pub(crate) struct DiffArgs {
-    /// The report.json of `nvme`, or the output of `cluster --json`
+    /// The report.json of `nvme`, or the output of `cluster --json` or `sweep --json`
     #[arg(value_name = "A.json")]
     before: PathBuf,
     /// The same of another run

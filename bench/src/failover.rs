@@ -64,6 +64,7 @@ pub(crate) struct FailoverArgs {
 
 /// Runs the benchmark and prints its figures.
 pub(crate) fn run(args: &FailoverArgs) -> Result<()> {
+    progress::say_default_journals();
     let Kept { figures: report, ended } = figures(args)?;
     print_as(args.json, &report)?;
     report.ensure_nothing_lost()?;

@@ -37,6 +37,11 @@ pub(crate) fn say(text: &str) {
     BARS.suspend(|| drop(writeln!(std::io::stderr(), "tercet-bench: {text}")));
 }
 
+/// Says what is measured by a command that has no choice of journal or class.
+pub(crate) fn say_default_journals() {
+    say("measuring default journals: every rule, and class geo");
+}
+
 /// Prints figures, and a line's end.
 ///
 /// # Errors

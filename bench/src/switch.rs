@@ -17,6 +17,7 @@ use clap::{Args, ValueEnum};
 use crate::bed::{Bed, BedArgs};
 use crate::figures::Floor;
 use crate::kept::Kept;
+use crate::progress::say_default_journals;
 use crate::settings::{Given, Settings, Setup};
 use crate::targets::Table;
 use crate::{WrongUsage, number_in};
@@ -161,6 +162,7 @@ impl Clusters<'_> {
 /// Runs the benchmark and prints its figures.
 pub(crate) fn run(args: &SwitchArgs) -> Result<()> {
     args.check().context(WrongUsage)?;
+    say_default_journals();
     let program = Program::new(&args.bed)?;
     let mut clusters = Clusters { args, program: &program, floor: None };
     let mut rows = Vec::new();

@@ -58,7 +58,8 @@ impl fmt::Display for Table {
             let low = at_least.map(|limit| format!("  at least {limit}: {}", verdict(*seen >= limit)));
             let high = at_most.map(|limit| format!("  at most {limit}: {}", verdict(*seen <= limit)));
             let digits = if seen.fract() == 0.0 || *seen >= 100.0 { 0 } else { 2 };
-            format!("{what:<width$}{seen:>10.digits$}{}", low.or(high).unwrap_or_default())
+            let seen = if seen.is_nan() { "unknown".to_owned() } else { format!("{seen:.digits$}") };
+            format!("{what:<width$}{seen:>10}{}", low.or(high).unwrap_or_default())
         };
         write!(f, "{}\n{}", self.setup, self.rows.iter().map(line).collect::<Vec<_>>().join("\n"))
     }

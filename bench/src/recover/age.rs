@@ -21,7 +21,7 @@ use super::start::start;
 use crate::WrongUsage;
 use crate::bed::DiskArg;
 use crate::kept::Kept;
-use crate::progress::note;
+use crate::progress::{note, say_default_journals};
 use crate::scratch::run_in;
 use crate::settings::Given;
 
@@ -82,6 +82,7 @@ impl AgeArgs {
 /// Runs the benchmark and prints its figures.
 pub(crate) fn run(args: &AgeArgs) -> Result<()> {
     args.check().context(WrongUsage)?;
+    say_default_journals();
     let tercet = find_tercet(args.tercet.as_deref())?;
     let mut works = Vec::new();
     let ended = run_in(&args.dir, "age", args.keep, async |dir: &Path| {
