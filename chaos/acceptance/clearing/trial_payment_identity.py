@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 
 import pytest
 from kit import DAY, NEXT_DAY, Cluster, json_lines
@@ -87,6 +88,25 @@ def confirmed_file(j):
     file = j.table("orders", "remark", "1,5,", "2,1,")
     for flags in (("--reject", f"{file}#1"), ("--not-repeated", file)):
         j.expect(file, *flags, answers=["RJCT MS03", "ACSP"], paid=1)
+
+
+def decision_left_in_a_timer(j):
+    """The payroll has the same name and the same row every day. A decision about one day's row says nothing about the next."""
+
+    def payroll(date, payee=B):
+        return j.save("payroll.csv", f"id,date,from,to,amount,currency\n1,{date},{A},{payee},5,CNY\n")
+
+    def named(file):
+        return re.search(r"inbox/payroll.csv#1@\w+", "".join(j.tercet("import", file, code=6)))[0]
+
+    j.expect(payroll(DAY), answers=["ACSP"], paid=5)
+    j.tercet("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
+    decided = named(payroll(NEXT_DAY))
+    j.expect(payroll(NEXT_DAY), "--not-repeated", decided, answers=["ACSP"], paid=10)
+    j.tercet("day", "cut", "--closing", NEXT_DAY, "--next", "2026-01-07")
+    j.expect(payroll("2026-01-07"), "--not-repeated", decided, answers=[WAITS], paid=10)
+    decided = named(payroll("2026-01-07"))
+    j.expect(payroll("2026-01-07", C), "--reject", decided, answers=["ACSP"], paid=10)
 
 
 def rejected_group_return(j):
@@ -224,7 +244,7 @@ def weak_references(j):
 
 
 STORIES = (
-    undated_file, rows_with_one_id, statuses, rejected_row, confirmed_file, rejected_group_return,
+    undated_file, rows_with_one_id, statuses, rejected_row, confirmed_file, decision_left_in_a_timer, rejected_group_return,
     two_payers, payee_collects_fees, alias_becomes_a_bank, strangers_copy,
     return_by_seq, return_beside_one_by_seq, returns_of_payment_and_cover,
     return_with_its_payments_id, return_of_a_delivery, one_request, hold_of_yesterday, covers, weak_references,

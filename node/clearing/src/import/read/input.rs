@@ -14,7 +14,7 @@ use tercet_iso20022::read::Form;
 use tercet_iso20022::table::{Payment, Payments};
 use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_ledger::payment::is_given;
-use tercet_proto::canonical::{BusinessDate, CurrencySpec, Sha256, sha256};
+use tercet_proto::canonical::{BusinessDate, CurrencySpec, Sha256};
 use tercet_proto::text::quote;
 
 use super::columns::Columns;
@@ -172,8 +172,21 @@ impl<'a> Instruction<'a> {
 
     /// Tells a transaction from one that comes later under the same file name.
     pub(crate) fn digest(&self) -> String {
-        let amount = self.amount.map(|amount| amount.minor_units).unwrap_or_default().to_string();
-        hex(&sha256([&self.part.id, self.tx_id, self.uetr, &amount, self.xml].join("\0").as_bytes())[..4])
+        let mut asked = Sha256::default();
+        self.hash_request(&mut asked);
+        asked.update([&self.part.id, self.xml].join("\0"));
+        hex(&asked.finalize()[..4])
+    }
+
+    /// Adds its references, banks, date and amount to a hash.
+    fn hash_request(&self, asked: &mut Sha256) {
+        let [from, to] = self.addressed;
+        let texts =
+            [self.instruction_id, self.end_to_end_id, self.tx_id, self.uetr, self.return_id, from, to];
+        asked.update(texts.join("\0") + "\0");
+        asked.update(self.written_date.map_or(0, |date| date.number()).to_le_bytes());
+        asked.update(self.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
+        asked.update(self.amount.map_or([0; 3], |amount| amount.currency.code));
     }
 
     /// The first date on which it may have been imported.
@@ -315,14 +328,7 @@ impl<'f> Part<'f> {
     /// A hash of what it asks for.
     pub(crate) fn hash(&self) -> String {
         let mut asked = Sha256::default();
-        for it in self.transactions() {
-            let [from, to] = it.addressed;
-            let texts = [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id, from, to];
-            asked.update(texts.join("\0") + "\0");
-            asked.update(it.written_date.map_or(0, |date| date.number()).to_le_bytes());
-            asked.update(it.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
-            asked.update(it.amount.map_or([0; 3], |amount| amount.currency.code));
-        }
+        self.transactions().for_each(|it| it.hash_request(&mut asked));
         derived_id(&[self.kind.name().as_bytes(), self.id.as_bytes(), &asked.finalize()])
     }
 
