@@ -93,6 +93,14 @@ def trial(dir: Path) -> None:
         desk.doubts("other pages", first_page)
         desk.expect("", first_page, "--partial")
         desk.doubts("BkToCstmrAcctRpt", camt + camt.replace("camt.053", "camt.052").replace("BkToCstmrStmt", "BkToCstmrAcctRpt").replace("Stmt>", "Rpt>"))
+        stray = re.search("<Ntry>.*</Ntry>", camt)[0]
+        for what, end, more in [
+            ("Ntry", "</Stmt>", f"</Stmt>{stray}"),
+            ("Ntry", "</Stmt>", f"</Stmt><Ntfctn>{stray}</Ntfctn>"),
+            ("Ntry", "</Document>", f"<Stmt>{stray}</Stmt></Document>"),
+            ("Stmt/More", "</Stmt>", f"<More>{stray}</More></Stmt>"),
+        ]:
+            desk.doubts(what, camt.replace(end, more))
         desk.doubts("row of the bank", f"{PAYMENTS}P4,{NEXT_DAY},CCCCCNGZ,Bank A,40.00,CNY\n")
 
         [notice] = (dir / "notices").glob(f"*{BANK}*")

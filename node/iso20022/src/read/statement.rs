@@ -84,6 +84,12 @@ impl Element {
         }
     }
 
+    /// Whether it, or an element within it, has this name.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.name == name || self.children.iter().any(|child| child.has(name))
+    }
+
     fn is_begun(&self) -> bool {
         self.is_taken.get() || self.children.iter().any(Self::is_begun)
     }
@@ -225,7 +231,13 @@ impl Outline {
                 (Some(_), "GrpHdr") => headers.push(whole(element)?),
                 (Some(_), "SplmtryData") => others.push(whole(element).map(|data| (data.name, data.line))?),
                 (_, name) => {
-                    others.extend(matches!(name, "GrpHdr" | "Assgnmt").then(|| (parent.to_owned(), line)));
+                    let is_named =
+                        open.iter().any(|outer| others.last() == Some(&(outer.name.clone(), outer.line)));
+                    match name {
+                        "GrpHdr" | "Assgnmt" => others.push((parent.to_owned(), line)),
+                        "Ntry" if !is_named => others.push((name.to_owned(), element.line)),
+                        _ => {}
+                    }
                     open.extend(has_content.then_some(element));
                 }
             }
