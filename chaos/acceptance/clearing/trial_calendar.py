@@ -167,6 +167,29 @@ def downtime_and_several_machines(desk):
     assert "journal hnad" in desk.unchanged("hand", "calendar", "run", desk.write("hand.toml", living("hnad", "hand")), code=3)
 
 
+def files_wait_through_a_downtime(desk):
+    """The bank has sent a payment on each of three days, in time. The timers come back in the worst order."""
+    desk.open("waiting", day(-2))
+    assert desk.pay("waiting", [("A", day(-2), "1.00")]) == ["ACSP"]
+    file = desk.write("waiting.toml", living("waiting"))
+    for after in (-2, -1):
+        desk("calendar", "run", file, code=6)
+        said = desk.unchanged("waiting", "calendar", "run", file, code=3)
+        assert said.endswith(desk.unchanged("waiting", "calendar", "run", file, "--dry-run", code=3))
+        assert desk.pay("waiting", [(f"P{after}", day(after), "1.00")]) == ["ACSP"]
+        desk("calendar", "run", file, "--until", re.search("--until '(.*)'", said)[1])
+        assert desk.state("waiting")[0] == day(after + 1)
+    desk("calendar", "run", file)
+    # A cut-off that is a few minutes late needs nobody.
+    for journal, minutes, code in [("prompt", 10, 0), ("tardy", 20, 3)]:
+        due = datetime.now(UTC) + timedelta(hours=OFFSET, minutes=-minutes)
+        desk.open(journal, day(0))
+        desk.pay(journal, [("A", day(0), "1.00")])
+        text = living(journal).replace('sessions = ["05:00", "21:00"]', "").replace("23:00", f"{due:%H:%M}")
+        desk("calendar", "run", desk.write("late.toml", text), code=code)
+        assert desk.state(journal)[0] == day(code == 0)
+
+
 def slips(desk):
     desk.open("slip", day(-1))
     assert desk.pay("slip", [("A", day(-1), "1.00")]) == ["ACSP"]
@@ -282,7 +305,7 @@ def trial(dir):
         desk = Desk(cluster)
         desk.write("nodes.toml", living("live"))
         cluster.start_all("--calendar", str(cluster.dir / "nodes.toml")).whole().registered()
-        for part in (a_holiday_week, closed_days_without_the_journals_rule, downtime_and_several_machines, slips, alarms):
+        for part in (a_holiday_week, closed_days_without_the_journals_rule, downtime_and_several_machines, files_wait_through_a_downtime, slips, alarms):
             part(desk)
     roles_and_a_takeover(dir / "roles")
     return f"{len(BUSINESS_DAYS)} business days in 18, three machines at once, and the alarms"

@@ -68,7 +68,7 @@ impl House<'_> {
                     client: context.journals,
                     calendar: &calendar,
                     now,
-                    until: now,
+                    until: Some(now),
                     dry_run: false,
                     tell: &|_, _, _| Ok(()),
                 };

@@ -3,6 +3,7 @@
 //! Invariants: each entry names the session or the date that has to be open, and the journal is read again after it, so any number of runs
 //! may overlap or be killed.
 
+use futures::{TryStreamExt, future};
 use tercet_calendar::Calendar;
 use tercet_ledger::doubts::Ending;
 use tercet_proto::client::ClientError;
@@ -13,8 +14,14 @@ use super::{Progress, Step, closing, end_key};
 use crate::context::Journals;
 use crate::ends::{close_entry, cutoff_entry};
 use crate::failure::{Failure, FailureKind};
+use crate::import::is_imported;
 use crate::once::{append, append_named, is_key_used, is_refused_as};
 use crate::overrides::{Doubt, Finding, Overrides};
+
+/// A cut-off that is later than this follows a downtime, in which files may not have been imported either.
+const LATE_SECONDS: i64 = 15 * 60;
+/// So many of a journal's newest entries tell whether it takes files.
+const RECENT_ENTRIES: u64 = 10_000;
 
 /// What a calendar vouches for. It never waives a recovery.
 #[must_use]
@@ -40,8 +47,8 @@ pub struct Run<'a> {
     pub client: &'a dyn Journals,
     pub calendar: &'a Calendar,
     pub now: i64,
-    /// Steps are taken if they are due by this time.
-    pub until: i64,
+    /// Steps are taken if they are due by this time, however late that is. None: by now.
+    pub until: Option<i64>,
     pub dry_run: bool,
     pub tell: &'a Tell<'a>,
 }
@@ -82,7 +89,7 @@ impl Run<'_> {
         loop {
             self.ensure_known(progress)?;
             let (step, due) = progress.next(self.calendar);
-            if due > self.until {
+            if due > self.until.unwrap_or(self.now) {
                 return (self.tell)(journal, progress, State::Next);
             } else if step == Step::Cut(None) {
                 return Err(Failure::input(format!(
@@ -92,6 +99,9 @@ impl Run<'_> {
                 )));
             }
             self.ensure_undoubted(journal, progress, step, session).await.map_err(explain)?;
+            if matches!(step, Step::Cut(_)) {
+                self.ensure_no_file_waits(journal, progress, due).await?;
+            }
             if self.dry_run {
                 (self.tell)(journal, progress, State::Due)?;
                 progress = progress.after(step);
@@ -116,8 +126,35 @@ impl Run<'_> {
         }
     }
 
+    /// Now, unless a dry run looks ahead.
+    fn latest(&self) -> i64 {
+        self.until.map_or(self.now, |until| until.max(self.now))
+    }
+
+    /// Stops before a late cut-off in a journal that takes files. Import rejects a closed date's payments for good, also if they came in time.
+    async fn ensure_no_file_waits(&self, journal: &str, from: Progress, due: i64) -> Result<(), Failure> {
+        if self.until.is_some() || self.now.saturating_sub(due) <= LATE_SECONDS {
+            return Ok(());
+        }
+        let head = self.client.get_journal(journal).await?.head.map_or(0, |head| head.seq);
+        let from_seq = head.saturating_sub(RECENT_ENTRIES) + 1;
+        let recent =
+            v1::ReadRequest { journal: journal.to_owned(), from_seq, to_seq: head, ..Default::default() };
+        let is_of_file =
+            |stored: v1::StoredEntry| future::ready(stored.entry.as_ref().is_some_and(is_imported));
+        if head == 0 || !self.client.read(recent).try_any(is_of_file).await? {
+            return Ok(());
+        }
+        let (date, due) = (from.date, self.calendar.local(due));
+        let why = format!(
+            "the cut-off of {date} is late, and files that still wait for that date would be rejected after it. The calendar waits: \
+             import them, and then run it with --until '{due}'"
+        );
+        Err(Failure::new(FailureKind::Refused, why))
+    }
+
     fn ensure_known(&self, Progress { date, .. }: Progress) -> Result<(), Failure> {
-        if let Some(open) = self.calendar.date_overtaken_by(date, self.now.max(self.until)) {
+        if let Some(open) = self.calendar.date_overtaken_by(date, self.latest()) {
             let why = format!(
                 "its business date is {date}, and by the calendar it is {open}: was a cut-off mistyped?"
             );
@@ -148,7 +185,7 @@ impl Run<'_> {
             Step::Cut(next) => Ending::Cutoff { closing: from.date, next: next.unwrap_or(from.date) },
             Step::Close(_) => Ending::Session(session),
         };
-        let mut findings = ending.date_findings(self.now.max(self.until));
+        let mut findings = ending.date_findings(self.latest());
         findings.extend(ending.recovery_finding(&self.client.topology().await?.open_recovery));
         calendar_waivers().check(self.client, &journal, &findings).await
     }

@@ -44,11 +44,11 @@ Examples:
   tercet calendar run calendar.toml
   tercet calendar run calendar.toml --dry-run --until '2026-10-12 18:00'
 
-Run it every minute, on as many machines as you like: nothing ends twice. After downtime it takes every step that was missed, in order. The
-time is that of most nodes' clocks.
+Run it every minute, on as many machines as you like: nothing ends twice. The time is that of most nodes' clocks. After downtime it takes
+every step that was missed, in order. In a journal that takes files, a cut-off that is over 15 minutes late needs --until.
 
 Exit code 0: nothing more is due. 2: the calendar has a fault, or has run out. 3: a journal is missing, its date is ahead of the calendar,
-or a recovery is open. 6: one of those, after something was done.")]
+a late cut-off waits, or a recovery is open. 6: one of those, after something was done.")]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -87,8 +87,7 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
         args.until.as_deref().map(|text| calendar.parse_moment(text).ok_or_else(no_time)).transpose()?;
     let client = args.endpoint.connect()?;
     let now = clock::now(&client).await?;
-    let until = until.unwrap_or(now);
-    if until > now && !args.dry_run {
+    if until.is_some_and(|until| until > now) && !args.dry_run {
         let why =
             format!("--until: it is only {}, and nothing but --dry-run looks ahead", calendar.local(now));
         return Err(Failure::input(why));
