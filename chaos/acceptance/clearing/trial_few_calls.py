@@ -1,10 +1,12 @@
 """Import, delivery and salvage look entries up together, and reach the same result if a call for many fails."""
 
 import hashlib
+import itertools
 import uuid
+from datetime import date, timedelta
 from functools import partial
 
-from kit import CITY, NEAR_RTT_MS, Cluster, eventually, json_lines, wait_for
+from kit import CITY, DAY, NEAR_RTT_MS, Cluster, eventually, expect_refusal, json_lines, wait_for
 from kit.delivery import A, B, C, Inbox
 from kit.folders import files_of
 from kit.held_payments import UETRS, Switch
@@ -25,7 +27,7 @@ def returns(node, dir):
     first = j.head() + 1
     j.tercet("import", *(j.payment(f"P{at:02}", wrap("UETR", uetr)) for at, uetr in enumerate(uetrs)))
     for at, uetr in enumerate(uetrs):
-        names = wrap("OrgnlUETR", uetr) + wrap("OrgnlClrSysRef", first + at)
+        names = wrap("OrgnlUETR", uetr) * (at % 3 > 0) + wrap("OrgnlClrSysRef", first + at) * (at % 3 < 2)
         terms = wrap("RtrdIntrBkSttlmAmt Ccy='CNY'", 100) + agent("InstgAgt", B) + agent("InstdAgt", A)
         j.message(f"R{at:02}", "PmtRtr", wrap("TxInf", names + terms))
     with CountingRelay(node) as j.node:
@@ -36,6 +38,49 @@ def returns(node, dir):
         j.tercet("deliver", "--local", "--out", "singly")
     together, singly = (files_of(j.dir / out / A) for out in ("together", "singly"))
     assert together == singly and sum(text.count(b"<TxInf>") for text in singly.values()) == COUNT
+
+
+def look_ups_by_name(node, dir):
+    """Two banks pass one UETR on."""
+    j, uetr = Inbox(node, dir, "names"), UETRS["whole"]
+    first, second = (append(node, j.name, entry(payer, PAYMENT, payer, payee, 100, references={"uetr": uetr}))[0].seq for payer, payee in [(A, B), (B, C)])
+
+    def find(**asked):
+        request = node.client.type("FindEntriesRequest")(**{"journal": j.name, "by_name": True, **asked})
+        return [stored.seq for part in node.client.stub("Ledger", "FindEntries")(request, timeout=20) for stored in part.entries]
+
+    for asked, found in [
+        ({"references": [uetr.upper()]}, [first, second]),
+        ({"references": [uetr], "payers": [""]}, [first, second]),
+        ({"references": ["none", uetr], "payers": [A, B + "XXX"]}, [second]),
+        ({"references": [uetr, uetr], "payers": [B, A]}, [first, second]),
+        ({"references": [uetr, A], "payers": [C, C]}, [first]),
+        ({"seqs": [second, 0, 1, second + 1, 2**64 - 1, second]}, [1, second]),
+    ]:
+        assert find(**asked) == found, asked
+    for asked in [
+        {},
+        {"references": [uetr], "payers": [A, B]},
+        {"references": [uetr, A], "payers": [A]},
+        {"references": [uetr], "seqs": range(1, 1001)},
+        {"references": [uetr], "seqs": [1], "by_name": False},
+        {"references": [uetr], "payers": [A], "by_name": False},
+    ]:
+        expect_refusal(partial(find, **asked), "REQUEST_MALFORMED")
+
+
+def old_payment_returned_by_its_payer(node, dir):
+    """The payment is older than any search goes, and the bank that the return credits has not made it."""
+    j, uetr = Inbox(node, dir, "old"), UETRS["whole"]
+    j.tercet("import", j.payment("P", wrap("UETR", uetr)))
+    days = [str(date.fromisoformat(DAY) + timedelta(days=after)) for after in range(32)]
+    for closing, following in itertools.pairwise(days):
+        j.tercet("day", "cut", "--closing", closing, "--next", following)
+    for name, sender, receiver, expected in [("wrong", A, B, "RJCT"), ("right", B, A, "ACSP")]:
+        terms = wrap("OrgnlUETR", uetr) + wrap("RtrdIntrBkSttlmAmt Ccy='CNY'", 100) + agent("InstgAgt", sender) + agent("InstdAgt", receiver)
+        file = j.message(name, "PmtRtr", wrap("TxInf", terms), date=wrap("IntrBkSttlmDt", days[-1]))
+        said = j.tercet("import", file, "--json", code=6 * (expected == "RJCT"))[0]
+        assert [row["status"] for row in json_lines(said)] == [expected], said
 
 
 def older_returns(node, dir):
@@ -84,5 +129,7 @@ def salvage(cluster, dir):
 def trial(dir):
     with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
         returns(cluster.leader(), dir)
+        look_ups_by_name(cluster.leader(), dir)
+        old_payment_returned_by_its_payer(cluster.leader(), dir)
         older_returns(cluster.leader(), dir)
         salvage(cluster, dir)

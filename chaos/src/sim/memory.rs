@@ -241,11 +241,13 @@ impl State {
     fn find(&self, request: &v1::FindEntriesRequest) -> Result<Found, Refusal> {
         let wanted = HashSet::<&String>::from_iter(&request.references);
         if request.by_name {
-            let mut seqs = std::collections::BTreeSet::new();
-            for name in &request.references {
+            let existing = request.seqs.iter().copied().filter(|seq| self.get(&By::Seq(*seq)).is_ok());
+            let mut seqs = std::collections::BTreeSet::from_iter(existing);
+            for (at, name) in request.references.iter().enumerate() {
+                let payer = request.payers.get(at).map(String::as_str).filter(|payer| !payer.is_empty());
                 seqs.extend(self.ledger.locate_key(&self.name, name)?);
                 if name.len() == tercet_proto::limits::UETR_BYTES && !name.contains(':') {
-                    seqs.extend(self.ledger.users_of_uetr(&self.name, name)?);
+                    seqs.extend(self.ledger.users_of_uetr(&self.name, name, payer)?);
                 }
             }
             let entries = seqs.into_iter().map(|seq| self.get(&By::Seq(seq))).collect::<Result<_, _>>()?;

@@ -22,21 +22,27 @@ pub(crate) async fn named(
     names: Vec<String>,
     dates: [&str; 2],
 ) -> Result<Vec<v1::StoredEntry>, ClientError> {
-    let look_up = async |references: Vec<String>| {
-        let (journal, [from_date, to_date]) = (journal.to_owned(), dates.map(str::to_owned));
-        let request = v1::FindEntriesRequest {
-            journal,
-            references,
-            by_name: true,
-            from_date,
-            to_date,
-            ..Default::default()
-        };
-        Ok::<_, ClientError>(client.find_entries(&request).await?.entries)
+    let request = |references: Vec<String>| {
+        let [from_date, to_date] = dates.map(str::to_owned);
+        v1::FindEntriesRequest { references, from_date, to_date, ..Default::default() }
+    };
+    by_name(client, journal, names, request).await
+}
+
+/// Looks up entries by some names, in as few calls as the limit allows. `request` says what a call asks for.
+pub(crate) async fn by_name<Name>(
+    client: &dyn Journals,
+    journal: &str,
+    names: Vec<Name>,
+    request: impl Fn(Vec<Name>) -> v1::FindEntriesRequest,
+) -> Result<Vec<v1::StoredEntry>, ClientError> {
+    let look_up = async |asked: v1::FindEntriesRequest| {
+        let asked = v1::FindEntriesRequest { journal: journal.to_owned(), by_name: true, ..asked };
+        Ok::<_, ClientError>(client.find_entries(&asked).await?.entries)
     };
     let (mut names, mut calls) = (names.into_iter().peekable(), Vec::new());
     while names.peek().is_some() {
-        calls.push(look_up(names.by_ref().take(MAX_FIND_REFERENCES).collect()));
+        calls.push(look_up(request(names.by_ref().take(MAX_FIND_REFERENCES).collect())));
     }
     stream::iter(calls).buffered(CALLS_IN_FLIGHT).try_concat().await
 }

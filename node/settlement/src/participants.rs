@@ -208,6 +208,16 @@ impl Banks {
             || self.former_aliases.contains(&[bank_name(bank).into_owned(), self.owner(account).into_owned()])
     }
 
+    /// The participant of a bank, if all accounts that the bank [may have used](Banks::may_have_used) are declared for that one name.
+    pub fn sole_payer(&self, bank: &str) -> Option<&str> {
+        let name = bank_name(bank);
+        let payer = self.participants.get(&*name).filter(|participant| **participant == name)?;
+        let is_tied = !self.aliases.of(payer).is_empty()
+            || self.former_aliases.iter().flatten().any(|former| former == payer)
+            || first_eight(payer).is_some_and(|head| self.participants.contains_key(head));
+        (!is_tied && self.accounts.contains_key(payer)).then_some(payer)
+    }
+
     /// Every name under which files may have been imported.
     pub fn senders(&self) -> impl Iterator<Item = &str> {
         let delegates = self.delegates.values().flatten().chain(self.withdrawn.iter().map(|[name, _]| name));
@@ -288,6 +298,34 @@ mod tests {
         assert!(banks.owns("AAAACNBJ001", "a-old") && !banks.owns("AAAACNBJ", "a-branch"));
         assert!(banks.owns("AAAACNBJ", "1001") && banks.owns("CITIBANKLDN", "citi"));
         assert!(banks.is_house("HOUSCNBJ001") && !banks.is_house("AAAACNBJ"));
+    }
+
+    #[test]
+    fn a_bank_is_a_sole_payer_only_if_it_may_have_used_no_account_of_another() {
+        let position = |name: &str| (name.to_owned(), name.to_owned(), Role::Position, Status::Open);
+        let alias =
+            |name: &str, of: &str, status| (format!("alias:{name}"), of.to_owned(), Role::Internal, status);
+        let names = ["plain", "merged", "buyer", "sold", "seller", "HEADCNBJ", "HEADCNBJ001", "LONECNBJ001"];
+        let aliases = [alias("merged", "buyer", Status::Frozen), alias("sold", "seller", Status::Closed)];
+        let accounts =
+            names.map(position).into_iter().chain(aliases).map(|(account, participant, role, status)| {
+                let (role, status) = (role.into(), status.into());
+                let rule = v1::AccountRule { account, participant, role, status, ..Default::default() };
+                v1::Account { rule: Some(rule), ..Default::default() }
+            });
+        let banks = Banks::new(&Vec::from_iter(accounts), "TERCET");
+        let asked = names.into_iter().chain(["HEADCNBJXXX", "HEADCNBJ002", "TERCET", "unknown", ""]);
+        let sole = Vec::from_iter(asked.filter_map(|bank| Some((bank, banks.sole_payer(bank)?))));
+        assert_eq!(
+            Vec::from_iter(sole.iter().map(|it| it.0)),
+            ["plain", "HEADCNBJ", "LONECNBJ001", "HEADCNBJXXX"]
+        );
+        for (bank, payer) in sole {
+            assert!(
+                names.iter().all(|account| banks.may_have_used(bank, account) == (*account == payer)),
+                "{bank}"
+            );
+        }
     }
 
     #[test]

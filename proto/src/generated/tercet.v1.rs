@@ -2074,7 +2074,7 @@ pub struct GetStatementResponse {
 pub struct FindEntriesRequest {
     #[prost(string, tag = "1")]
     pub journal: ::prost::alloc::string::String,
-    /// 1-1,000. Each is compared with UETRs, end-to-end ids, transaction ids, keys, and the keys in links.
+    /// 1-1,000, together with `seqs`. Each is compared with UETRs, end-to-end ids, transaction ids, keys, and the keys in links.
     #[prost(string, repeated, tag = "2")]
     pub references: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Both inclusive. Without to_date: the journal's business date. Without from_date: the last 30 business dates up to to_date.
@@ -2096,6 +2096,12 @@ pub struct FindEntriesRequest {
     /// UETR, by seq. Each has `undone`, unless its last reversal is not placed yet. The answer has no period. Nodes of 0.5.0 ignore this field.
     #[prost(bool, tag = "8")]
     pub by_name: bool,
+    /// Only with by_name: none, or one for each reference. A UETR is then looked up for that participant alone, which is faster. Empty: for all.
+    #[prost(string, repeated, tag = "9")]
+    pub payers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only with by_name: the entries with these seqs, too, if they exist.
+    #[prost(uint64, repeated, tag = "10")]
+    pub seqs: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FindEntriesResponse {

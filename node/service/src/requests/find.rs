@@ -41,7 +41,15 @@ fn has_form_of_uetr(text: &str) -> bool {
 
 /// The texts to compare with. A UETR is stored in lower case, however its sender wrote it.
 fn references_of(request: &v1::FindEntriesRequest) -> Result<HashSet<String>, Refusal> {
-    let count = request.references.len();
+    for (field, is_given) in [("payers", !request.payers.is_empty()), ("seqs", !request.seqs.is_empty())] {
+        if is_given && !request.by_name {
+            return Err(Refusal::new(Reason::RequestMalformed, field, "it needs by_name"));
+        }
+    }
+    if !request.payers.is_empty() && request.payers.len() != request.references.len() {
+        return Err(Refusal::new(Reason::RequestMalformed, "payers", "give none, or one for each reference"));
+    }
+    let count = request.references.len() + request.seqs.len();
     if !(1..=MAX_FIND_REFERENCES).contains(&count) {
         let why = format!("there are {count}; 1 to {MAX_FIND_REFERENCES} are needed");
         return Err(Refusal::new(Reason::RequestMalformed, "references", why));
@@ -63,13 +71,19 @@ fn seqs_of_keys(source: &Source, references: &HashSet<String>) -> Result<Vec<u64
     references.iter().filter_map(locate).collect::<Result<_, _>>().map_err(Refusal::from)
 }
 
-/// The entries that have one of the references as their key, or have claimed it as their UETR, in their order.
-fn seqs_of_names(source: &Source, references: &HashSet<String>) -> Result<Vec<u64>, Refusal> {
+/// The entries that a request names by their seqs, their keys or the UETRs that they have claimed, in their order.
+fn seqs_of_names(
+    source: &Source,
+    request: &v1::FindEntriesRequest,
+    references: &HashSet<String>,
+) -> Result<Vec<u64>, Refusal> {
     let mut seqs = BTreeSet::from_iter(seqs_of_keys(source, references)?);
-    for uetr in references.iter().filter(|text| has_form_of_uetr(text)) {
-        seqs.extend(source.group.state().ledger().users_of_uetr(&source.journal, uetr)?);
+    seqs.extend(&request.seqs);
+    for (at, uetr) in request.references.iter().enumerate().filter(|(_, text)| has_form_of_uetr(text)) {
+        let payer = request.payers.get(at).map(String::as_str).filter(|payer| !payer.is_empty());
+        seqs.extend(source.group.state().ledger().users_of_uetr(&source.journal, uetr, payer)?);
     }
-    Ok(seqs.into_iter().take_while(|seq| *seq <= source.dates.head).collect())
+    Ok(seqs.into_iter().filter(|seq| (1..=source.dates.head).contains(seq)).collect())
 }
 
 /// Takes the first of some entries, each with what is undone of it. Returns them, and whether they are the last.
@@ -112,7 +126,8 @@ pub async fn find_entries<W: Forward>(
         async move { placed::wait_for_payments(&group, &journal, seqs).await }.boxed()
     };
     if request.by_name {
-        let look_up = move || Ok((seqs_of_names(&source, &references)?, source));
+        let request = request.clone();
+        let look_up = move || Ok((seqs_of_names(&source, &request, &references)?, source));
         let (mut seqs, source) = asker.work(look_up).await.map_err(refuse)?;
         return Ok(Steps::new(asker, move || next_by_name(&source, &mut seqs)).waiting(until_placed));
     }

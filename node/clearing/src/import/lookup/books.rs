@@ -5,7 +5,6 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use futures::stream::{self, StreamExt, TryStreamExt};
 use tercet_ledger::identity::Origin;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::{ClientError, Found};
@@ -15,7 +14,6 @@ use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::append_request::OnRefusal;
-use tercet_proto::v1::get_entry_request::By;
 
 use crate::context::{Context, Journals};
 use crate::failure::Failure;
@@ -23,13 +21,10 @@ use crate::house::{DEFAULT_HOUSE, settlement_participants};
 use crate::import::Order;
 use crate::import::draft::calendar::{Calendar, date_text};
 use crate::import::draft::keys::{LAST_ATTEMPT, attempt_key};
-use crate::once::{self, is_refused_as};
+use crate::once::is_refused_as;
 use crate::participants::Banks;
 use crate::prefetch;
 use crate::reservations::{Reservations, Reserved};
-
-/// So many look-ups are in flight at a time.
-const LOOKUPS_IN_FLIGHT: usize = 32;
 
 /// The first and the last date of a search, as FindEntries understands them.
 pub(crate) type Dates = (Option<BusinessDate>, Option<BusinessDate>);
@@ -108,6 +103,21 @@ impl<'a> Books<'a> {
         prefetch::named(self.client, &self.journal, names, [""; 2]).await
     }
 
+    /// The entries by which banks have paid these UETRs. Those of other banks may be among them.
+    pub(crate) async fn paid_by(
+        &self,
+        uetrs_and_banks: Vec<(&str, &str)>,
+    ) -> Result<Vec<v1::StoredEntry>, ClientError> {
+        let payer = |bank| self.banks.sole_payer(bank).unwrap_or_default().to_owned();
+        let names =
+            Vec::from_iter(uetrs_and_banks.into_iter().map(|(uetr, bank)| (uetr.to_owned(), payer(bank))));
+        let request = |names: Vec<(String, String)>| {
+            let (references, payers) = names.into_iter().unzip();
+            v1::FindEntriesRequest { references, payers, ..Default::default() }
+        };
+        prefetch::by_name(self.client, &self.journal, names, request).await
+    }
+
     /// Looks up the attempts of some keys, each up to the first that is free or has booked its transaction.
     pub(crate) async fn attempts(
         &self,
@@ -137,13 +147,10 @@ impl<'a> Books<'a> {
         &self,
         seqs: impl Iterator<Item = u64>,
     ) -> Result<HashMap<u64, v1::StoredEntry>, ClientError> {
-        let look_up = async |seq| match once::get(self.client, &self.journal, By::Seq(seq)).await {
-            Err(error) if is_refused_as(&error, Reason::EntryNotFound) => Ok(None),
-            found => found.map(|stored| Some((seq, stored))),
-        };
-        let lookups =
-            Vec::from_iter(BTreeSet::from_iter(seqs.filter(|seq| *seq > 0)).into_iter().map(look_up));
-        Ok(concurrently(lookups).await?.into_iter().flatten().collect())
+        let seqs = Vec::from_iter(BTreeSet::from_iter(seqs.filter(|seq| *seq > 0)));
+        let request = |seqs| v1::FindEntriesRequest { seqs, ..Default::default() };
+        let found = prefetch::by_name(self.client, &self.journal, seqs, request).await?;
+        Ok(found.into_iter().map(|stored| (stored.seq, stored)).collect())
     }
 
     /// The entries with one of these references or keys.
@@ -195,13 +202,6 @@ fn reserved_accounts(journal: &v1::Journal, accounts: &[v1::Account]) -> BTreeSe
     let reservations = Reservations::new(accounts);
     let reserved = accounts.iter().filter(|account| reservations.reserved(journal, account) != Reserved::No);
     reserved.filter_map(|account| Some(account.rule.as_ref()?.account.clone())).collect()
-}
-
-/// Runs look-ups side by side, and returns their results in order.
-pub(crate) async fn concurrently<T, E>(
-    lookups: Vec<impl Future<Output = Result<T, E>>>,
-) -> Result<Vec<T>, E> {
-    stream::iter(lookups).buffered(LOOKUPS_IN_FLIGHT).try_collect().await
 }
 
 /// The currencies of a journal.

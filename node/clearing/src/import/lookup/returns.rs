@@ -175,8 +175,9 @@ fn searched_references<'a>(back: &Transaction<'a>) -> impl Iterator<Item = &'a s
 
 /// The booked payments that the returns may mean.
 async fn search(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Searched, ClientError> {
-    let uetrs = returns.iter().map(|back| back.uetr.to_owned()).filter(|uetr| is_given(uetr));
-    let mut entries = books.named(uetrs.collect()).await?;
+    let with_uetr = Vec::from_iter(returns.iter().copied().filter(|back| is_given(back.uetr)));
+    let uetrs = Vec::from_iter(with_uetr.iter().map(|back| (back.uetr, back.credited_agent)));
+    let mut entries = books.paid_by(uetrs).await?;
     let old_keys = Vec::from_iter(returns.iter().flat_map(|back| old_keys(back, &books.banks)));
     let old = books.attempts(old_keys.iter()).await?;
     entries.extend(old_keys.iter().flat_map(|key| old.of(key)).cloned());
@@ -197,6 +198,12 @@ async fn search(books: &Books<'_>, returns: &[&Instruction<'_>]) -> Result<Searc
     if lost.is_empty() {
         return Ok(named);
     }
+    // The cause of a rejection depends on who else has paid the UETR. The POSTs of a hold are searched for below.
+    let holds = entries.iter().filter_map(|stored| booked_as(stored, Kind::Hold)?.references.as_ref());
+    let held = BTreeSet::from_iter(holds.map(|references| references.uetr.as_str()));
+    let unpaid = with_uetr.iter().filter(|back| !held.contains(back.uetr) && named.payment(back).is_err());
+    let unpaid = Vec::from_iter(unpaid.map(|back| back.uetr.to_owned()));
+    entries.extend(books.named(unpaid).await?);
     let recent = books.find(&references_of(&lost), (None, None)).await?;
     let (first, mut older, mut lacks_dates) =
         (BusinessDate::parse(&recent.period.from_date), BTreeMap::<_, Vec<_>>::new(), false);

@@ -155,16 +155,21 @@ impl Chain {
 }
 
 impl Ledger {
-    /// The seqs of the entries by which participants have paid a UETR, on any date. Holds that have ended unpaid are left out.
+    /// The seqs of the entries by which `payer`, or else any participant, has paid a UETR, on any date. Holds that have ended unpaid are
+    /// left out.
     ///
     /// # Errors
     /// The index cannot be read.
-    pub fn users_of_uetr(&self, journal: &str, uetr: &str) -> Result<BTreeSet<u64>, LedgerError> {
+    pub fn users_of_uetr(
+        &self,
+        journal: &str,
+        uetr: &str,
+        payer: Option<&str>,
+    ) -> Result<BTreeSet<u64>, LedgerError> {
         let (mut seqs, name) = (BTreeSet::new(), payment::payment_name(uetr, false));
         let Some(journal) = self.journal(journal) else { return Ok(seqs) };
-        for participant in
-            journal.accounts.participants().iter().map(|name| crate::records::canonical_name(name))
-        {
+        let all = if payer.is_some() { &[] } else { journal.accounts.participants() };
+        for participant in all.iter().map(|name| &**name).chain(payer).map(crate::records::canonical_name) {
             let mut chain = Chain::from(payer_claim(participant, name));
             let length = chain.end(journal, &self.keys)?.length;
             let mut next = chain.below(journal, &self.keys, length)?;

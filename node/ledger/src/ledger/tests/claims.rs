@@ -100,8 +100,11 @@ fn a_uetr_is_paid_once_and_received_once_whatever_an_account_is_marked_for() {
         let confirmed = |words| AppendRequest { not_repeated: true, ..together(&[words]) };
         assert_eq!(house.send(&confirmed("again A C 9 U1")), DUPLICATE);
         assert_eq!(house.send(&confirmed("sponsor D C 9 U1")), BOOKED);
-        let users = house.replica.ledger.users_of_uetr("j", "7e2ce700-0000-4000-8000-000000000001").unwrap();
-        assert_eq!((users.first(), users.len()), (Some(&first), 4));
+        let users = |payer| {
+            house.replica.ledger.users_of_uetr("j", "7e2ce700-0000-4000-8000-000000000001", payer).unwrap()
+        };
+        assert_eq!((users(None).first(), users(None).len()), (Some(&first), 4));
+        assert_eq!((users(Some("A")), users(Some("nobody"))), ([first].into(), [].into()));
     });
 }
 
@@ -306,7 +309,7 @@ fn what_a_recovery_has_left_out_is_in_doubt_and_never_a_duplicate() {
             ["x C A 3 I1", "x C A 4 I2"].map(|words| linked(house, Relation::Returns, &payment, words));
         assert_eq!(returns, [DOUBT, BOOKED]);
         let uetr = "7e2ce700-0000-4000-8000-000000000001";
-        assert!(house.replica.ledger.users_of_uetr("j", uetr).unwrap().is_empty());
+        assert!(house.replica.ledger.users_of_uetr("j", uetr, None).unwrap().is_empty());
         assert_eq!(
             house.send(&AppendRequest { not_repeated: true, ..together(&["meant A C 5 T1 U1"]) }),
             BOOKED
