@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from kit import DAY, NEXT_DAY, ROOT, Cluster, run_tercet
+from kit.iso_messages import wrap
 
 BANK = "AAAACNBJ"
 PAYMENTS = f"""id,date,from,to,amount,currency
@@ -59,9 +60,22 @@ def planted(desk: Desk, text: str, date: str) -> None:
     desk.expect("closing_balance", "388.98".join(text.rsplit("388.99", 1)))
 
 
+def currencies_in_pages(node) -> None:
+    """A statement has each line under its own currency, whatever page has brought it."""
+    own = ("--journal", "two", "--endpoint", node.endpoint)
+    run_tercet("journal", "create", "two", "--currency", "CNY", "--currency", "USD", "--business-date", DAY, "--endpoint", node.endpoint)
+    request = node.client.entries("two", ["first"])
+    node.client.declare("two", [posting.account for posting in request.entries[0].postings], currencies=("CNY", "USD"))
+    for key, currency in enumerate(["CNY", "USD", "USD", "CNY"]):
+        node.client.append("two", [f"k{key}"], currency=currency)
+    whole, paged = (run_tercet("statement", request.entries[0].postings[0].account, "--csv", *size, *own).stdout for size in ((), ("--page-size", 1)))
+    assert paged == whole and whole.count(",PAYMENT,") == 4, paged
+
+
 @pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster") as cluster:
+        currencies_in_pages(cluster["a1"])
         desk = Desk(cluster["a1"].client_port, dir)
         run_tercet("journal", "create", "interbank", "--currency", "CNY", "--business-date", DAY, "--endpoint", cluster["a1"].endpoint)
         desk.tercet("account", "declare", "TERCET", "--role", "settlement", "--participant", "TERCET")
@@ -94,13 +108,8 @@ def trial(dir: Path) -> None:
         desk.expect("", first_page, "--partial")
         desk.doubts("BkToCstmrAcctRpt", camt + camt.replace("camt.053", "camt.052").replace("BkToCstmrStmt", "BkToCstmrAcctRpt").replace("Stmt>", "Rpt>"))
         stray = re.search("<Ntry>.*</Ntry>", camt)[0]
-        for what, end, more in [
-            ("Ntry", "</Stmt>", f"</Stmt>{stray}"),
-            ("Ntry", "</Stmt>", f"</Stmt><Ntfctn>{stray}</Ntfctn>"),
-            ("Ntry", "</Document>", f"<Stmt>{stray}</Stmt></Document>"),
-            ("Stmt/More", "</Stmt>", f"<More>{stray}</More></Stmt>"),
-        ]:
-            desk.doubts(what, camt.replace(end, more))
+        for end, inside in [("BkToCstmrStmt", ""), ("BkToCstmrStmt", "SplmtryData"), ("Document", "Stmt"), ("Stmt", "More"), ("GrpHdr", ""), ("BookgDt", "")]:
+            desk.doubts("Ntry", camt.replace(f"</{end}>", f"{wrap(inside, stray) if inside else stray}</{end}>", 1))
         desk.doubts("row of the bank", f"{PAYMENTS}P4,{NEXT_DAY},CCCCCNGZ,Bank A,40.00,CNY\n")
 
         [notice] = (dir / "notices").glob(f"*{BANK}*")

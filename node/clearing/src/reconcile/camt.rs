@@ -67,7 +67,7 @@ pub(super) fn read(file: &Statements, names: &Names, known: &[CurrencySpec]) -> 
         source.rename(account, names);
     }
     for (name, line) in file.others() {
-        // Anything else is a whole message or report of another kind.
+        // Anything else is a whole message or report of another kind, or an entry out of its place.
         let add = if *name == "SplmtryData" { Unchecked::add } else { Unchecked::add_doubt };
         add(&mut source.unchecked, Reason::NotRead, name, *line, "");
     }

@@ -13,7 +13,7 @@ use super::facts::NEXT_NAME;
 use super::item::Kind;
 use super::item::money;
 use super::item::{Item, Mismatch, Source, signed};
-use super::unchecked::{Reason, Unchecked};
+use super::unchecked::Reason;
 
 pub(super) const NO_ZONE: &str = "a time with an offset is an instant, whose date depends on the place: pass the journal's, as in --time-zone Asia/Shanghai";
 
@@ -92,14 +92,7 @@ pub(super) fn take_names(element: &Element) -> Vec<&str> {
 /// Names what is left of an element.
 pub(super) fn add_unread(source: &mut Source, element: &Element) {
     element.for_each_unread(&mut |parent, child| {
-        let add = if child.has("Ntry") { Unchecked::add_doubt } else { Unchecked::add };
-        add(
-            &mut source.unchecked,
-            Reason::NotRead,
-            &format!("{parent}/{}", child.name),
-            child.line,
-            child.value(),
-        );
+        source.unchecked.add(Reason::NotRead, &format!("{parent}/{}", child.name), child.line, child.value());
     });
 }
 

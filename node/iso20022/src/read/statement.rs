@@ -84,12 +84,6 @@ impl Element {
         }
     }
 
-    /// Whether it, or an element within it, has this name.
-    #[must_use]
-    pub fn has(&self, name: &str) -> bool {
-        self.name == name || self.children.iter().any(|child| child.has(name))
-    }
-
     fn is_begun(&self) -> bool {
         self.is_taken.get() || self.children.iter().any(Self::is_begun)
     }
@@ -209,6 +203,7 @@ impl Outline {
         let (mut headers, mut found, mut others) = (vec![Element::default()], Vec::new(), Vec::new());
         let mut open = Vec::<Element>::new();
         loop {
+            let mut expected_entries = walk.events.entries;
             let (element, has_content) = match walk.events.next()? {
                 Step::Open(tag, line, has_content) => (Element::begin(&tag, line), has_content),
                 Step::Close => {
@@ -220,26 +215,25 @@ impl Outline {
             };
             let (parent, line) = open.last().map_or(("", 1), |parent| (&*parent.name, parent.line));
             let (is_report, content) = (walk.events.collector().has_opened_report(), walk.events.position());
-            let mut entry_count = 0;
+            let (mut entry_count, own_line) = (0, element.line);
             let mut whole = |element| walk.complete(element, has_content, Some(&mut entry_count));
             match (message_type(parent).filter(|kind| kind.is_camt()), &*element.name) {
                 (Some(MessageType::Camt053), "Stmt") | (Some(MessageType::Camt054), "Ntfctn") => {
                     let element = whole(element)?;
+                    expected_entries += entry_count;
                     found
                         .push((is_report, Part { element, header: headers.len() - 1, entry_count, content }));
                 }
                 (Some(_), "GrpHdr") => headers.push(whole(element)?),
                 (Some(_), "SplmtryData") => others.push(whole(element).map(|data| (data.name, data.line))?),
                 (_, name) => {
-                    let is_named =
-                        open.iter().any(|outer| others.last() == Some(&(outer.name.clone(), outer.line)));
-                    match name {
-                        "GrpHdr" | "Assgnmt" => others.push((parent.to_owned(), line)),
-                        "Ntry" if !is_named => others.push((name.to_owned(), element.line)),
-                        _ => {}
-                    }
+                    others.extend(matches!(name, "GrpHdr" | "Assgnmt").then(|| (parent.to_owned(), line)));
                     open.extend(has_content.then_some(element));
                 }
+            }
+            let is_named = |outer: &Element| others.last() == Some(&(outer.name.clone(), outer.line));
+            if walk.events.entries != expected_entries && !open.iter().any(is_named) {
+                others.push(("Ntry".to_owned(), own_line));
             }
         }
         let messages = walk.events.into_collector().finish().into_messages()?;

@@ -29,6 +29,8 @@ pub(super) struct Events<'a> {
     reader: Reader<Text<'a>>,
     buffer: Vec<u8>,
     scanner: Scanner,
+    /// How many `Ntry` elements have begun, wherever they are.
+    pub(super) entries: usize,
 }
 
 impl<'a> Events<'a> {
@@ -40,7 +42,12 @@ impl<'a> Events<'a> {
         let collector = Collector::of_stream(usize::try_from(length).map_err(|_| Cause::TooLarge)?);
         let mut text = Text::new(input, encoding);
         text.skip_blocks()?;
-        Ok(Self { reader: Reader::from_reader(text), buffer: Vec::new(), scanner: Scanner::new(collector) })
+        Ok(Self {
+            reader: Reader::from_reader(text),
+            buffer: Vec::new(),
+            scanner: Scanner::new(collector),
+            entries: 0,
+        })
     }
 
     /// It has got all events so far.
@@ -66,6 +73,9 @@ impl<'a> Events<'a> {
         }
         self.scanner.collector.reach(line);
         self.scanner.step(&event, 0, 0)?;
+        if let Event::Start(tag) | Event::Empty(tag) = &event {
+            self.entries += usize::from(tag.local_name().into_inner() == "Ntry");
+        }
         Ok(match event {
             Event::Start(tag) => Step::Open(tag, line, true),
             Event::Empty(tag) => Step::Open(tag, line, false),
