@@ -171,7 +171,9 @@ def files_wait_through_a_downtime(desk):
     """The bank has sent a payment on each of three days, in time. The timers come back in the worst order."""
     desk.open("waiting", day(-2))
     assert desk.pay("waiting", [("A", day(-2), "1.00")]) == ["ACSP"]
-    file = desk.write("waiting.toml", living("waiting"))
+    desk.open("ahead", day(-1))
+    desk.pay("ahead", [("A", day(-1), "1.00")])
+    file = desk.write("waiting.toml", living("ahead", "waiting"))
     for after in (-2, -1):
         desk("calendar", "run", file, code=6)
         said = desk.unchanged("waiting", "calendar", "run", file, code=3)

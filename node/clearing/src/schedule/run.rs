@@ -68,12 +68,17 @@ fn explain(mut failure: Failure) -> Failure {
 impl Run<'_> {
     /// Takes the steps that are due in all journals of the calendar. A journal's failure does not hold up the others.
     pub async fn all(self) -> Result<(), Failure> {
-        let (mut failures, mut has_appended) = (Vec::new(), false);
+        let (mut failures, mut has_appended, mut late) = (Vec::new(), false, Vec::new());
         for journal in self.calendar.journals() {
-            let failure = self.follow(journal, &mut has_appended).await.err();
+            let failure = self.follow(journal, &mut has_appended, &mut late).await.err();
             failures.extend(failure.map(|failure| failure.while_doing(format!("journal {journal}"))));
         }
-        let message = failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n");
+        let mut message = failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n");
+        // A later time would take the earlier cut-offs of other journals, too.
+        if let Some(due) = late.into_iter().min().map(|due| self.calendar.local(due)) {
+            message +=
+                &format!("\nThe calendar waits: import those files, and then run it with --until '{due}'");
+        }
         let Some(first) = failures.into_iter().min_by_key(|failure| failure.kind != FailureKind::Unknown)
         else {
             return Ok(());
@@ -83,8 +88,13 @@ impl Run<'_> {
         Err(Failure { kind, message, ..first })
     }
 
-    /// Takes the steps of a journal that are due.
-    async fn follow(&self, journal: &str, has_appended: &mut bool) -> Result<(), Failure> {
+    /// Takes the steps of a journal that are due. If it stops before a late cut-off, it adds its time to `late`.
+    async fn follow(
+        &self,
+        journal: &str,
+        has_appended: &mut bool,
+        late: &mut Vec<i64>,
+    ) -> Result<(), Failure> {
         let (mut progress, mut session) = Progress::read(self.client, journal, self.calendar).await?;
         loop {
             self.ensure_known(progress)?;
@@ -99,8 +109,13 @@ impl Run<'_> {
                 )));
             }
             self.ensure_undoubted(journal, progress, step, session).await.map_err(explain)?;
-            if matches!(step, Step::Cut(_)) {
-                self.ensure_no_file_waits(journal, progress, due).await?;
+            if matches!(step, Step::Cut(_)) && self.may_files_wait(journal, due).await? {
+                late.push(due);
+                let date = progress.date;
+                let why = format!(
+                    "the cut-off of {date} is late, and files that still wait for that date would be rejected after it"
+                );
+                return Err(Failure::new(FailureKind::Refused, why));
             }
             if self.dry_run {
                 (self.tell)(journal, progress, State::Due)?;
@@ -131,10 +146,10 @@ impl Run<'_> {
         self.until.map_or(self.now, |until| until.max(self.now))
     }
 
-    /// Stops before a late cut-off in a journal that takes files. Import rejects a closed date's payments for good, also if they came in time.
-    async fn ensure_no_file_waits(&self, journal: &str, from: Progress, due: i64) -> Result<(), Failure> {
+    /// Whether a cut-off is late in a journal that takes files. Import rejects a closed date's payments for good, also if they came in time.
+    async fn may_files_wait(&self, journal: &str, due: i64) -> Result<bool, Failure> {
         if self.until.is_some() || self.now.saturating_sub(due) <= LATE_SECONDS {
-            return Ok(());
+            return Ok(false);
         }
         let head = self.client.get_journal(journal).await?.head.map_or(0, |head| head.seq);
         let from_seq = head.saturating_sub(RECENT_ENTRIES) + 1;
@@ -142,15 +157,7 @@ impl Run<'_> {
             v1::ReadRequest { journal: journal.to_owned(), from_seq, to_seq: head, ..Default::default() };
         let is_of_file =
             |stored: v1::StoredEntry| future::ready(stored.entry.as_ref().is_some_and(is_imported));
-        if head == 0 || !self.client.read(recent).try_any(is_of_file).await? {
-            return Ok(());
-        }
-        let (date, due) = (from.date, self.calendar.local(due));
-        let why = format!(
-            "the cut-off of {date} is late, and files that still wait for that date would be rejected after it. The calendar waits: \
-             import them, and then run it with --until '{due}'"
-        );
-        Err(Failure::new(FailureKind::Refused, why))
+        Ok(head > 0 && self.client.read(recent).try_any(is_of_file).await?)
     }
 
     fn ensure_known(&self, Progress { date, .. }: Progress) -> Result<(), Failure> {

@@ -45,7 +45,8 @@ Examples:
   tercet calendar run calendar.toml --dry-run --until '2026-10-12 18:00'
 
 Run it every minute, on as many machines as you like: nothing ends twice. The time is that of most nodes' clocks. After downtime it takes
-every step that was missed, in order. In a journal that takes files, a cut-off that is over 15 minutes late needs --until.
+every step that was missed, in order. A cut-off that is over 15 minutes late needs --until, if import has made one of the journal's last
+10,000 entries.
 
 Exit code 0: nothing more is due. 2: the calendar has a fault, or has run out. 3: a journal is missing, its date is ahead of the calendar,
 a late cut-off waits, or a recovery is open. 6: one of those, after something was done.")]
