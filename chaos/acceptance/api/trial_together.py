@@ -4,7 +4,7 @@ from functools import partial
 
 import grpc
 import pytest
-from kit import GEO, Cluster, Refused, eventually, expect_refusal, on_a_steady_disk
+from kit import GEO, Cluster, Refused, eventually, expect_refusal, on_a_steady_disk, unless_refused, wait_for
 
 COUNT = 200
 
@@ -87,6 +87,16 @@ def without_a_majority(cluster):
         assert reason == "OUTCOME_UNKNOWN" or f"stuck-{number}" not in booked, (number, reason)
 
 
+def beyond_the_budget(cluster):
+    """Without the remote site, no more is booked than the budget allows, however much comes together."""
+    client = cluster["a1"].client
+    cluster["c1"].kill()
+    cluster["a1"].insist("policy", "set", "--geo", "adaptive", "--site-lost", "west", "--degrade-after-ms", "1000", "--budget-entries", "10")
+    wait_for("the degraded regime begins", lambda: unless_refused(lambda: client.append("k", ["degraded"], durability_class=GEO)))
+    said = reasons(send(client, [client.entries("k", [f"beyond-{number}"], durability_class=GEO) for number in range(30)]))
+    assert 0 < said.count("") < 10 and "PLACEMENT_UNREACHABLE" in said, said
+
+
 @pytest.mark.patient
 @on_a_steady_disk
 def trial(dir):
@@ -98,3 +108,4 @@ def trial(dir):
         bad_input(cluster["c1"].client)
         repeated_call(cluster["b1"].client)
         without_a_majority(cluster)
+        beyond_the_budget(cluster)

@@ -332,8 +332,15 @@ fn a_stream_passes_over_reports_and_notices_a_change_of_its_file() {
         Ok::<_, FileError>(found)
     };
     assert_eq!(last(), Ok(vec![(12, "7".to_owned())]));
-    writeln!(file).unwrap();
-    assert!(last().unwrap_err().to_string().ends_with("it has changed while it was read"));
+    let then = file.as_file().metadata().unwrap();
+    let modified = then.modified().unwrap();
+    for (length, modified) in
+        [(then.len() + 1, modified), (then.len(), modified + std::time::Duration::from_secs(2))]
+    {
+        file.as_file().set_len(length).unwrap();
+        file.as_file().set_modified(modified).unwrap();
+        assert!(last().unwrap_err().to_string().ends_with("it has changed while it was read"));
+    }
 }
 
 /// The text stands in line 7 of the payment, at a depth of 3.

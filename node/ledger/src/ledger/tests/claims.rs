@@ -104,7 +104,32 @@ fn a_uetr_is_paid_once_and_received_once_whatever_an_account_is_marked_for() {
             house.replica.ledger.users_of_uetr("j", "7e2ce700-0000-4000-8000-000000000001", payer).unwrap()
         };
         assert_eq!((users(None).first(), users(None).len()), (Some(&first), 4));
-        assert_eq!((users(Some("A")), users(Some("nobody"))), ([first].into(), [].into()));
+        assert_eq!((users(Some("C")), users(Some("nobody"))), ([first + 1].into(), [].into()));
+    });
+}
+
+#[test]
+fn a_uetr_is_paid_once_also_beside_an_entry_without_references() {
+    story(|house| {
+        let beside_plain = |key: &str, words| {
+            request("j", vec![Entry { key: key.into(), ..pay("A", "C", 1, "CZK") }, paid(words)])
+        };
+        assert_eq!(house.send(&beside_plain("plain", "first A C 9 U1")), BOOKED);
+        each(house, &[("again A C 9 U1", DUPLICATE)]);
+        assert_eq!(house.send(&beside_plain("other", "again A C 9 U1")), DUPLICATE);
+    });
+}
+
+#[test]
+fn a_hold_stays_open_until_each_of_its_payees_has_its_share() {
+    story(|house| {
+        let mut hold = held("hold A C 9");
+        hold.postings.extend(paid("more A D 5").postings.into_iter().filter(|it| it.account == "D"));
+        hold.postings.iter_mut().filter(|it| it.account == "A").for_each(|it| it.amount = 14);
+        assert_eq!(house.append(hold.clone()), BOOKED);
+        assert_eq!(linked(house, Relation::Posts, &hold, "one A C 9"), BOOKED);
+        assert_eq!(linked(house, Relation::Posts, &hold, "two A D 5"), BOOKED);
+        assert_ne!(linked(house, Relation::Posts, &hold, "three A D 1"), BOOKED);
     });
 }
 
