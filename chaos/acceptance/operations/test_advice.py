@@ -12,6 +12,7 @@ from kit import ROOT, TERCET
 
 # Code whose path does not name its command. Each of these commands must have each flag.
 PRINTED_BY = {
+    "node/clearing/src/schedule": ["calendar run"],
     "node/settlement/src/failure.rs": ["append", "import", "settle prepare"],
     "node/settlement/src/geo.rs": ["settle prepare", "settle cover", "settle repay"],
     "node/settlement/src/overrides.rs": ["day cut", "day seal", "session close", "settle prepare"],
@@ -48,6 +49,7 @@ PRINTED_BY = {
 # Code that also puts other commands' lines together from pieces.
 ASSEMBLES = {
     # `append` words a doubt itself.
+    "node/clearing/src/schedule": ["calendar run"],
     "node/settlement/src/failure.rs": ["day cut"],
     "node/clearing/src/import/answer/missing.rs": ["journal create", "journal amend", "account declare"],
     "node/settlement/src/notice.rs": ["import", "deliver", "backup run", "restore plan"],
