@@ -44,7 +44,8 @@ pub enum Cache {
 impl Cache {
     fn mount_options(self) -> &'static str {
         match self {
-            Self::None => "loop",
+            // A barrier would flush the image to the machine's disk, which all nodes share. That keeps nothing more, and can take long.
+            Self::None => "loop,nobarrier",
             // By itself ext4 flushes everything every 5 s, which would hide much.
             Self::Volatile => "loop,data=journal,commit=300",
         }
