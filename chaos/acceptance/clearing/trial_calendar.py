@@ -192,6 +192,18 @@ def files_wait_through_a_downtime(desk):
         assert desk.state(journal)[0] == day(code == 0)
 
 
+def files_among_many_other_entries(desk):
+    """A bank sends one file a day, in the morning. Gateways append much more, and the timers stop before the next day's file is imported."""
+    desk.open("mixed", day(-2))
+    assert desk.pay("mixed", [("A", day(-2), "1.00")]) == ["ACSP"]
+    file = desk.write("mixed.toml", living("mixed"))
+    desk("calendar", "run", file, "--until", f"{day(-1)} 22:00")
+    notes = ({"key": f"note-{number}", "kind": "NOTE", "businessDate": day(-1), "payload": "AA=="} for number in range(10_010))
+    desk("append", "--journal", "mixed", "--file", desk.write("notes.json", "\n".join(map(json.dumps, notes))))
+    assert "is late" in desk.unchanged("mixed", "calendar", "run", file, code=3)
+    assert desk.pay("mixed", [("B", day(-1), "1.00")]) == ["ACSP"]
+
+
 def slips(desk):
     desk.open("slip", day(-1))
     assert desk.pay("slip", [("A", day(-1), "1.00")]) == ["ACSP"]
@@ -307,7 +319,8 @@ def trial(dir):
         desk = Desk(cluster)
         desk.write("nodes.toml", living("live"))
         cluster.start_all("--calendar", str(cluster.dir / "nodes.toml")).whole().registered()
-        for part in (a_holiday_week, closed_days_without_the_journals_rule, downtime_and_several_machines, files_wait_through_a_downtime, slips, alarms):
+        downtimes = (downtime_and_several_machines, files_wait_through_a_downtime, files_among_many_other_entries)
+        for part in (a_holiday_week, closed_days_without_the_journals_rule, *downtimes, slips, alarms):
             part(desk)
     roles_and_a_takeover(dir / "roles")
     return f"{len(BUSINESS_DAYS)} business days in 18, three machines at once, and the alarms"

@@ -3,12 +3,15 @@
 //! Invariants: each entry names the session or the date that has to be open, and the journal is read again after it, so any number of runs
 //! may overlap or be killed.
 
+use std::collections::BTreeSet;
+
 use futures::{TryStreamExt, future};
 use tercet_calendar::Calendar;
 use tercet_ledger::doubts::Ending;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
+use tercet_proto::v1::get_entry_request::By;
 
 use super::{Progress, Step, closing, end_key};
 use crate::context::Journals;
@@ -20,7 +23,7 @@ use crate::overrides::{Doubt, Finding, Overrides};
 
 /// A cut-off that is later than this follows a downtime, in which files may not have been imported either.
 const LATE_SECONDS: i64 = 15 * 60;
-/// So many of a journal's newest entries tell whether it takes files.
+/// At least so many of a journal's newest entries tell whether it takes files.
 const RECENT_ENTRIES: u64 = 10_000;
 
 /// What a calendar vouches for. It never waives a recovery.
@@ -152,12 +155,35 @@ impl Run<'_> {
             return Ok(false);
         }
         let head = self.client.get_journal(journal).await?.head.map_or(0, |head| head.seq);
-        let from_seq = head.saturating_sub(RECENT_ENTRIES) + 1;
+        let from_seq = self.last_old_seq(journal, head).await? + 1;
         let recent =
             v1::ReadRequest { journal: journal.to_owned(), from_seq, to_seq: head, ..Default::default() };
         let is_of_file =
             |stored: v1::StoredEntry| future::ready(stored.entry.as_ref().is_some_and(is_imported));
         Ok(head > 0 && self.client.read(recent).try_any(is_of_file).await?)
+    }
+
+    /// The seq after which entries are recent. They span a whole business date, however many payments have come by gRPC since the last file.
+    async fn last_old_seq(&self, journal: &str, head: u64) -> Result<u64, Failure> {
+        let mut seq = head.saturating_sub(RECENT_ENTRIES);
+        if seq == 0 {
+            return Ok(0);
+        }
+        let by = Some(By::Seq(seq));
+        let request = v1::GetEntryRequest { journal: journal.to_owned(), by, ..Default::default() };
+        let stored = self.client.get_entry(request).await?;
+        let last = if stored.accounting_date.is_empty() { 0 } else { stored.session };
+        let mut dates = BTreeSet::new();
+        for number in (1..=last).rev() {
+            let session = self.client.session(journal, number).await?;
+            // A late session lies among those of the next date.
+            dates.extend((session.round > 0).then_some(session.business_date));
+            if dates.len() > 2 {
+                break;
+            }
+            seq = seq.saturating_sub(session.entries);
+        }
+        Ok(seq)
     }
 
     fn ensure_known(&self, Progress { date, .. }: Progress) -> Result<(), Failure> {
