@@ -181,7 +181,8 @@ pub(crate) async fn failback(args: FailbackArgs) -> Result<(), Failure> {
         if args.plan {
             return print(&text);
         }
-        if text != said {
+        // The last line says that all is done.
+        if text != said && (alone || !matches!(step, Step::Done)) {
             notice(&format!("tercet: {text}"));
             said = text;
         }
