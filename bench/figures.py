@@ -160,8 +160,7 @@ class Measurements:
 
     def own_origin(self, name: str) -> str:
         """The machine and build of a measurement that was made apart from the others."""
-        model = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
-        cores = f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else platform.machine()}"
+        cores = f"{len(os.sched_getaffinity(0))} cores of {processor()}"
         stolen = "".join(f" The hypervisor took {found[1]} % of the CPU." for found in map(STOLEN.fullmatch, self.results[name]["warnings"]) if found)
         return f"This table is from a separate run, on {self.results[name]['date']} with {self.version}, on {cores}.{stolen}"
 
@@ -187,6 +186,13 @@ def table(header: list[str], rows: Iterable[list[str]]) -> str:
     return "\n".join([lines[0], "|---" * len(header) + "|", *lines[1:]])
 
 
+def processor() -> str:
+    """A virtual machine may give processors of different generations one name, so the family and the model follow it."""
+    facts = dict(re.findall(r"^(.+?)\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE))
+    numbers = f" (family {facts['cpu family']}, model {facts['model']})" if "cpu family" in facts else ""
+    return f"{facts.get('model name', platform.machine())}{numbers}"
+
+
 def has_sha_instructions() -> bool:
     """Whether this processor computes SHA-256 in hardware: x86 calls that feature `sha_ni`, and Arm `sha2`."""
     return not {"sha_ni", "sha2"}.isdisjoint(Path("/proc/cpuinfo").read_text().split())
@@ -198,7 +204,7 @@ def machine(measured: Measurements) -> str:
     stolen = [int(share) for result in measured.results.values() for warning in result["warnings"] for share in STOLEN.findall(warning)]
     return (
         f"Measured on {measured.results['cluster']['date']} with {measured.version}. Five nodes and the load share {host['cores']} cores "
-        f"of {host['cpu']}, {host['memory_bytes'] / (1 << 30):.0f} GiB of memory and one disk ({report['disk']}), under Linux {host['kernel']}. "
+        f"of {processor()}, {host['memory_bytes'] / (1 << 30):.0f} GiB of memory and one disk ({report['disk']}), under Linux {host['kernel']}. "
         f"The processor has {'' if has_sha_instructions() else 'no '}SHA-256 instructions."
     ) + (f" The hypervisor took up to {max(stolen)} % of the CPU, and its pauses are in the p99." if stolen else "")
 
@@ -406,7 +412,7 @@ def summary(measured: Measurements) -> str:
         ["recovery after a lost zone", "{kill} s after `kill -9`, {blackhole} s after a blackhole"],
     ]
     host, date = measured["cluster"]["machine"], measured.results["cluster"]["date"]
-    where = f"Measured on {date} with {measured.version}. Five nodes and the load share {host['cores']} cores of {host['cpu']} and one disk."
+    where = f"Measured on {date} with {measured.version}. Five nodes and the load share {host['cores']} cores of {processor()} and one disk."
     return f"{where}\n\n{headlines(measured, ['measurement', 'result'], rows)}"
 
 
@@ -419,7 +425,7 @@ def summary_zh(measured: Measurements) -> str:
         ["失去一个数据中心后的恢复时间", "`kill -9` 后 {kill} 秒，静默断网后 {blackhole} 秒"],
     ]
     host = measured["cluster"]["machine"]
-    where = f"测于 {measured.results['cluster']['date']}，版本为 {measured.version}。五个节点和负载共用 {host['cpu']} 的 {host['cores']} 个核心和一块磁盘。"
+    where = f"测于 {measured.results['cluster']['date']}，版本为 {measured.version}。五个节点和负载共用 {processor()} 的 {host['cores']} 个核心和一块磁盘。"
     return f"{where}\n\n{headlines(measured, ['测试项', '结果'], rows)}"
 
 
