@@ -22,7 +22,8 @@ done
 """
 RESTORED_NODE = """
 node=$(hostname -s)
-tercet restore run plan.json --from tercet-backup --node $node --data-dir /var/lib/tercet/corrected/$node --key-file backup/backup.key
+tercet restore run plan.json --from tercet-backup --node $node --data-dir /var/lib/tercet/corrected/$node --key-file backup/backup.key \\
+    --anyway=plan-outdated --reason "a copy beside the original"
 install -m 0644 new.toml /etc/tercet/
 install -D -m 0640 -g tercet -t /etc/tercet/restored new/$node/*.pem
 cat > /etc/tercet/restored.env << END
