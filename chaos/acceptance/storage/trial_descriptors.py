@@ -114,14 +114,17 @@ def shortages(dir):
         # proposed, and nothing ends. Then another node leads.
         is_refused = lambda: refusal_of(append)
 
-        def has_handed_over():
-            refused = is_refused()
-            assert not refused or (refused.reason == "DISK_FULL" and "Too many open files" in refused.details), refused
-            return any("Too many open files" in warning for warning in leader.status().warnings) and cluster.leader() is not leader
-
         limit(leader, 0)
-        wait_for("the leader warns, and hands over", has_handed_over)
+        refused = wait_for("an append is refused", is_refused)
+        assert refused.reason == "DISK_FULL" and "Too many open files" in refused.details, refused
+        warnings = leader.status().warnings
+        assert any("Too many open files" in warning for warning in warnings), warnings
+        wait_for("the leader hands over", lambda: cluster.leader() is not leader)
+        # The old leader can open no connection to forward a request.
+        sender.leader = cluster.leader()
+        append()
         limit(leader, None)
+        sender.leader = leader
         wait_for("appends are taken again", lambda: is_refused() is None)
         wait_for("no warning is left", lambda: not leader.status().warnings)
         assert all(node.is_running() for node in cluster)
