@@ -569,4 +569,38 @@ mod tests {
         let made = timeout(Duration::from_secs(10), again).await;
         made.expect("the old leader leads in a new term").expect("and takes requests");
     }
+
+    /// Between two appends of one client, nothing waits for the remote site. The times are simulated.
+    #[tokio::test(start_paused = true)]
+    async fn class_geo_costs_only_the_round_trip() {
+        let plan = Plan { faults: Vec::new(), takeover: None, ..Plan::of_seed(1) };
+        let cluster = Cluster::new(&plan, Arc::new(trace::Trace::new(None).unwrap())).unwrap();
+        let _steady = cluster.common.net.steady();
+        cluster.common.net.make_instant();
+        cluster.form().await.unwrap();
+        let ledger = cluster.ledger_at(cluster.leader(0).unwrap(), TRANSFER);
+        let mut medians = Vec::new();
+        for (name, class) in [("near", v1::DurabilityClass::City), ("far", v1::DurabilityClass::Geo)] {
+            cluster.make_journal(name, class).await.unwrap();
+            let mut times = Vec::new();
+            for number in 0..200 {
+                let note = v1::Entry {
+                    key: format!("note-{number}"),
+                    kind: v1::entry::Kind::Note.into(),
+                    business_date: crate::workload::journal(name, class).business_date,
+                    payload: "text".into(),
+                    ..Default::default()
+                };
+                let request =
+                    v1::AppendRequest { journal: name.into(), entries: vec![note], ..Default::default() };
+                let begun = Instant::now();
+                let outcome = crate::workload::Ledger::append(&ledger, &request).await;
+                assert!(matches!(outcome, crate::history::Outcome::Appended { .. }), "{outcome:?}");
+                times.push(begun.elapsed());
+            }
+            times.sort_unstable();
+            medians.push(times[100]);
+        }
+        assert!(medians[1] <= medians[0] + Duration::from_millis(1), "city and geo take {medians:?}");
+    }
 }

@@ -95,6 +95,8 @@ struct State {
     distrust: bool,
     /// No message is late and no stream is reset at random.
     is_steady: bool,
+    /// Messages take no time, as if all nodes shared one machine.
+    is_instant: bool,
     /// The node that gets no records and no files from the others.
     withheld: Option<u64>,
     /// The bandwidth of each link between the sites. None: unlimited.
@@ -147,6 +149,7 @@ impl Net {
             doors: BTreeMap::new(),
             distrust: false,
             is_steady: false,
+            is_instant: false,
             withheld: None,
             remote_bytes_per_s: None,
             turns: BTreeMap::new(),
@@ -231,6 +234,12 @@ impl Net {
     pub(super) fn steady(&self) -> Steady<'_> {
         self.state().is_steady = true;
         Steady(self)
+    }
+
+    #[cfg(test)]
+    pub(super) fn make_instant(&self) {
+        self.limit_remote(None);
+        self.state().is_instant = true;
     }
 
     /// By how much the proposals that the network has lately carried may lengthen a lease.
@@ -318,6 +327,9 @@ impl Net {
             _ => 0,
         };
         let mut state = self.state();
+        if state.is_instant {
+            return Duration::ZERO;
+        }
         let slow = state.links.get(&(from, to)).map_or(Duration::ZERO, |link| link.slow);
         let rng = &mut state.rng;
         let jitter_ms = match rng.random_range(0..1_000_u32) {

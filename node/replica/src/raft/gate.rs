@@ -13,6 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use tercet_storage::SegmentLog;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
 use super::runtime::watch;
@@ -68,6 +70,8 @@ pub struct Gate {
     waits_for_geo: AtomicBool,
     /// Proposals with a request of class `geo` whose replies are not held by the gate yet.
     geo_under_way: AtomicUsize,
+    /// Wakes the sessions that rest when a request of class `geo` begins to wait.
+    geo_begins: Notify,
     /// Whether any follower has reported that it takes no entries.
     any_refusing: AtomicBool,
 }
@@ -99,6 +103,7 @@ impl Gate {
             newest_term: AtomicU64::new(0),
             waits_for_geo: AtomicBool::new(false),
             geo_under_way: AtomicUsize::new(0),
+            geo_begins: Notify::new(),
             any_refusing: AtomicBool::new(false),
         }
     }
@@ -175,8 +180,15 @@ impl Gate {
     /// Announces a proposal with a request of class `geo`. Keep the returned guard until the replies are held.
     #[must_use]
     pub fn geo_under_way(self: &Arc<Self>) -> GeoUnderWay {
-        self.geo_under_way.fetch_add(1, Ordering::AcqRel);
+        if self.geo_under_way.fetch_add(1, Ordering::AcqRel) == 0 {
+            self.geo_begins.notify_waiters();
+        }
         GeoUnderWay(self.clone())
+    }
+
+    /// Ends when a proposal of class `geo` is announced after this call, while no other one is under way.
+    pub(super) fn geo_begins(&self) -> Notified<'_> {
+        self.geo_begins.notified()
     }
 
     /// This node begins to lead `term`.

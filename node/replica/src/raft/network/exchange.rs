@@ -41,8 +41,7 @@ const SEEDING_IN_FLIGHT_MAX: usize = 1;
 /// When a request has been unanswered for this long, the next one is sent anyway: the follower is far away. Before that, new
 /// entries wait and travel together.
 const NEAR: Duration = Duration::from_millis(2);
-/// Minimum interval between two requests to a spare follower. If it becomes needed meanwhile, it still gets its entries only after
-/// this interval.
+/// Minimum interval between two requests to a spare follower. Only a request of class `geo` that needs the follower cuts it short.
 const SPARE_HOLD: Duration = Duration::from_millis(4);
 /// After a request larger than this the next one follows at once: merging saves few messages when there is so much to send.
 const SPARE_BYTES_MAX: usize = 256 << 10;
@@ -165,7 +164,10 @@ impl Exchange<'_> {
             if self.input.is_none() && self.backlog.is_none() && unanswered == 0 {
                 return None;
             }
-            let not_before = self.sent.front().map(|sent| *sent + NEAR).max(self.rest());
+            // Made first, so that it sees every announcement that `rest` has not seen.
+            let geo_begins = self.network.gate.geo_begins();
+            let rest = self.rest();
+            let not_before = self.sent.front().map(|sent| *sent + NEAR).max(rest);
             let repeat_at = self.heartbeat.as_ref().map(|(_, at)| *at);
             tokio::select! {
                 biased;
@@ -198,7 +200,9 @@ impl Exchange<'_> {
                 request = next_of(&mut self.input, not_before), if takes_more && self.input.is_some() => match request {
                     Some(request) => self.backlog = Some(request),
                     None => self.input = None,
-                }
+                },
+                // Between two appends of one client the remote site is spare, and the next one needs it again.
+                () = geo_begins, if rest.is_some() => {}
             }
         }
         None
