@@ -192,6 +192,19 @@ def files_wait_through_a_downtime(desk):
         assert desk.state(journal)[0] == day(code == 0)
 
 
+def the_first_file_waits(desk):
+    """Import is set up, and the timers stop before the journal's first file is read."""
+    desk.open("first", day(-1))
+    (desk.dir / "etc").mkdir()
+    desk.write("etc/import.env", "TERCET_JOURNAL=first\n")
+    file = desk.write("etc/calendar.toml", living("first"))
+    desk("calendar", "run", file, code=6)
+    said = desk.unchanged("first", "calendar", "run", file, code=3)
+    assert desk.pay("first", [("A", day(-1), "1.00")]) == ["ACSP"]
+    desk("calendar", "run", file, "--until", re.search("--until '(.*)'", said)[1])
+    assert desk.state("first")[0] == day(0)
+
+
 def files_among_many_other_entries(desk):
     """A bank sends one file a day, in the morning. Gateways append much more, and the timers stop before the next day's file is imported."""
     desk.open("mixed", day(-2))
@@ -319,7 +332,7 @@ def trial(dir):
         desk = Desk(cluster)
         desk.write("nodes.toml", living("live"))
         cluster.start_all("--calendar", str(cluster.dir / "nodes.toml")).whole().registered()
-        downtimes = (downtime_and_several_machines, files_wait_through_a_downtime, files_among_many_other_entries)
+        downtimes = (downtime_and_several_machines, files_wait_through_a_downtime, the_first_file_waits, files_among_many_other_entries)
         for part in (a_holiday_week, closed_days_without_the_journals_rule, *downtimes, slips, alarms):
             part(desk)
     roles_and_a_takeover(dir / "roles")

@@ -70,6 +70,7 @@ impl House<'_> {
                     now,
                     until: Some(now),
                     dry_run: false,
+                    has_import: false,
                     tell: &|_, _, _| Ok(()),
                 };
                 Box::pin(run.all()).await

@@ -53,6 +53,8 @@ pub struct Run<'a> {
     /// Steps are taken if they are due by this time, however late that is. None: by now.
     pub until: Option<i64>,
     pub dry_run: bool,
+    /// Whether import is set up beside the calendar. Files may then wait for a journal that has never had one.
+    pub has_import: bool,
     pub tell: &'a Tell<'a>,
 }
 
@@ -153,6 +155,9 @@ impl Run<'_> {
     async fn may_files_wait(&self, journal: &str, due: i64) -> Result<bool, Failure> {
         if self.until.is_some() || self.now.saturating_sub(due) <= LATE_SECONDS {
             return Ok(false);
+        }
+        if self.has_import {
+            return Ok(true);
         }
         let head = self.client.get_journal(journal).await?.head.map_or(0, |head| head.seq);
         let from_seq = self.last_old_seq(journal, head).await? + 1;

@@ -15,6 +15,9 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::{even_unread, notify, print};
 
+/// The settings of tercet-import@.service. They lie beside the calendar, also on a standby whose inboxes are empty.
+const IMPORT_SETTINGS: &str = "import.env";
+
 /// Verbs of `tercet calendar`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CalendarCommand {
@@ -45,8 +48,8 @@ Examples:
   tercet calendar run calendar.toml --dry-run --until '2026-10-12 18:00'
 
 Run it every minute, on as many machines as you like: nothing ends twice. The time is that of most nodes' clocks. After downtime it takes
-every step that was missed, in order. A cut-off that is over 15 minutes late needs --until, if import has made one of the journal's last
-10,000 entries.
+every step that was missed, in order. A cut-off that is over 15 minutes late needs --until if files may wait: if import.env lies beside
+FILE, or the journal has recent payments from files.
 
 Exit code 0: nothing more is due. 2: the calendar has a fault, or has run out. 3: a journal is missing, its date is ahead of the calendar,
 a late cut-off waits, or a recovery is open. 6: one of those, after something was done.")]
@@ -106,7 +109,8 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
         tell(&calendar, args.json, journal, from, state)
             .map_err(|failure| tercet_clearing::Failure::failed(failure.message))
     };
-    Ok(Run { client: &client, calendar: &calendar, now, until, dry_run: args.dry_run, tell: &tell }
+    let (dry_run, has_import) = (args.dry_run, args.file.with_file_name(IMPORT_SETTINGS).exists());
+    Ok(Run { client: &client, calendar: &calendar, now, until, dry_run, has_import, tell: &tell }
         .all()
         .await?)
 }
