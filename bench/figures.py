@@ -102,7 +102,8 @@ class Measurements:
     def __init__(self, programs: Path, work: Path, is_tiny: bool, resumes: bool) -> None:
         self.tercet, self.bench = programs / "tercet", programs / "tercet-bench"
         self.work, self.is_tiny, self.resumes = work, is_tiny, resumes
-        self.version = subprocess.run([self.tercet, "--version"], capture_output=True, text=True, check=True).stdout.strip()
+        said = subprocess.run([self.tercet, "--version"], capture_output=True, text=True, check=True).stdout
+        self.version = re.sub(r", level \d+", "", said.strip())
         self.origin = self.current_origin()
         self.plot = work / "sweep.svg"
         self.results: dict[str, Any] = {}
@@ -136,7 +137,9 @@ class Measurements:
         environment = {**os.environ, "TERCET_BIN": str(self.tercet)}
         done = subprocess.run(words, capture_output=True, text=True, check=False, env=environment)
         sys.stderr.write(done.stderr)
-        if done.returncode != 0:
+        # Leaving out a run that has missed a target would flatter the figures.
+        missed = re.findall(r"^tercet-bench: (targets are missed: .*)$", done.stderr, re.MULTILINE)
+        if done.returncode != 0 and not missed:
             raise Failure(f"{name} has failed; --resume keeps what was measured before it")
         if self.current_origin() != self.origin:
             raise Failure("a program was built again during the run")
@@ -148,7 +151,7 @@ class Measurements:
         if unknown := [row["what"] for row in figures.get("rows", []) if row["seen"] is None]:
             raise Failure(f"{name} has no figure for: {'; '.join(unknown)}")
         warnings = re.findall(r"^tercet-bench: warning: (.*)$", done.stderr, re.MULTILINE)
-        return {"figures": figures, "warnings": warnings, "date": str(datetime.datetime.now(datetime.UTC).date())}
+        return {"figures": figures, "warnings": warnings + missed, "date": str(datetime.datetime.now(datetime.UTC).date())}
 
     def caption(self, name: str) -> str:
         """The command of a measurement that was made, and what disturbed it."""
