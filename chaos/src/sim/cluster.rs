@@ -579,28 +579,22 @@ mod tests {
         cluster.common.net.make_instant();
         cluster.form().await.unwrap();
         let ledger = cluster.ledger_at(cluster.leader(0).unwrap(), TRANSFER);
-        let mut medians = Vec::new();
-        for (name, class) in [("near", v1::DurabilityClass::City), ("far", v1::DurabilityClass::Geo)] {
-            cluster.make_journal(name, class).await.unwrap();
-            let mut times = Vec::new();
-            for number in 0..200 {
-                let note = v1::Entry {
-                    key: format!("note-{number}"),
-                    kind: v1::entry::Kind::Note.into(),
-                    business_date: crate::workload::journal(name, class).business_date,
-                    payload: "text".into(),
-                    ..Default::default()
-                };
-                let request =
-                    v1::AppendRequest { journal: name.into(), entries: vec![note], ..Default::default() };
-                let begun = Instant::now();
-                let outcome = crate::workload::Ledger::append(&ledger, &request).await;
-                assert!(matches!(outcome, crate::history::Outcome::Appended { .. }), "{outcome:?}");
-                times.push(begun.elapsed());
-            }
-            times.sort_unstable();
-            medians.push(times[100]);
+        let class = v1::DurabilityClass::Geo;
+        cluster.make_journal("far", class).await.unwrap();
+        for number in 0..20 {
+            let note = v1::Entry {
+                key: format!("note-{number}"),
+                kind: v1::entry::Kind::Note.into(),
+                business_date: crate::workload::journal("far", class).business_date,
+                payload: "text".into(),
+                ..Default::default()
+            };
+            let request =
+                v1::AppendRequest { journal: "far".into(), entries: vec![note], ..Default::default() };
+            let begun = Instant::now();
+            let outcome = crate::workload::Ledger::append(&ledger, &request).await;
+            assert!(matches!(outcome, crate::history::Outcome::Appended { .. }), "{outcome:?}");
+            assert_eq!(begun.elapsed(), Duration::from_millis(2), "append {number}");
         }
-        assert!(medians[1] <= medians[0] + Duration::from_millis(1), "city and geo take {medians:?}");
     }
 }

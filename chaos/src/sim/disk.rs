@@ -124,6 +124,7 @@ struct Pace {
     next: Option<Instant>,
     pending: usize,
     slow: Duration,
+    is_instant: bool,
     /// The changes of each submitted batch and their groups, by its number. The flag is set once the batch is on the disk, though
     /// earlier ones may not be.
     batches: BTreeMap<u64, (bool, Vec<(u32, Change)>)>,
@@ -157,6 +158,7 @@ impl PacedDisk {
             next: None,
             pending: 0,
             slow: Duration::ZERO,
+            is_instant: false,
             batches: BTreeMap::new(),
             durable: [(0, durable)].into(),
         };
@@ -248,6 +250,11 @@ impl PacedDisk {
         self.pace().slow = by;
     }
 
+    /// From now on, writes and flushes take no time.
+    pub(super) fn make_instant(&self) {
+        self.pace().is_instant = true;
+    }
+
     /// Limits the room for segments.
     pub fn set_capacity_bytes(&self, capacity: Option<u64>) {
         self.disk.set_capacity_bytes(capacity);
@@ -276,7 +283,7 @@ impl Pace {
         };
         let slow_ms = u64::try_from(self.slow.as_millis()).unwrap_or(u64::MAX);
         let slow = if slow_ms == 0 { 0 } else { self.rng.random_range(0..=slow_ms) };
-        Duration::from_millis(usual + slow)
+        Duration::from_millis(if self.is_instant { 0 } else { usual + slow })
     }
 
     fn completed(&mut self, number: u64) {

@@ -95,7 +95,7 @@ struct State {
     distrust: bool,
     /// No message is late and no stream is reset at random.
     is_steady: bool,
-    /// Messages take no time, as if all nodes shared one machine.
+    /// Nothing takes time, except that a message between the sites takes a millisecond.
     is_instant: bool,
     /// The node that gets no records and no files from the others.
     withheld: Option<u64>,
@@ -236,6 +236,10 @@ impl Net {
         Steady(self)
     }
 
+    pub(super) fn is_instant(&self) -> bool {
+        self.state().is_instant
+    }
+
     #[cfg(test)]
     pub(super) fn make_instant(&self) {
         self.limit_remote(None);
@@ -328,7 +332,7 @@ impl Net {
         };
         let mut state = self.state();
         if state.is_instant {
-            return Duration::ZERO;
+            return Duration::from_millis(base_ms.min(1));
         }
         let slow = state.links.get(&(from, to)).map_or(Duration::ZERO, |link| link.slow);
         let rng = &mut state.rng;

@@ -137,7 +137,13 @@ impl SimNode {
         let fail = |why: String| format!("{}: {why}", self.name);
         let trace = self.common.net.trace_handle();
         let disk = PacedDisk::new(&self.name, state.disk.clone(), Durable::default(), seed, trace.clone());
-        let scope = Scope::with_schedule(seed, Some(Variation::of(self.common.seed).defer_percent));
+        let scope = if self.common.net.is_instant() {
+            disk.make_instant();
+            // With a schedule, time passes while tasks run, and each message waits for the timers' next millisecond.
+            Scope::with_schedule(seed, None)
+        } else {
+            Scope::with_schedule(seed, Some(Variation::of(self.common.seed).defer_percent))
+        };
         let (files, directory) = (state.folder.clone(), self.directory.clone());
         let folder =
             WatchedFolder::new((self.id, &self.name), self.common.clone(), scope.clone(), files, directory);
